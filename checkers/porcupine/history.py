@@ -76,13 +76,20 @@ class Failure(NamedTuple):
 
 
 def failure_of(operation: Operation) -> Failure | None:
-    """Returns the original call and error if `operation` is a read derived from a failure, else None."""
+    """Returns the original call and error of a failed operation that was converted to a read, else None.
+
+    A failure is checked as a read if its error, such as "key not found", reveals the state.
+    """
     failure = operation.tags.get(FAILURE)
     return failure if isinstance(failure, Failure) else None
 
 
 def as_invoked(operation: Operation) -> Operation:
-    """Returns the original failed operation if `operation` is a read derived from one, else `operation`."""
+    """Returns the operation as the client invoked it, undoing any conversion of a failure to a read.
+
+    A failed operation is checked as a read if its error, such as "key not found", reveals the state. Any
+    other operation is returned unchanged.
+    """
     failure = failure_of(operation)
     if failure is None:
         return operation

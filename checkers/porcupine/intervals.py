@@ -1,7 +1,8 @@
 """The interval in which each operation can have taken effect, and the writers and readers of each value.
 
-These are the inputs of `porcupine.tighten` and `porcupine.contradiction`. Rule 3 of the former is applied
-here (`Groups.promote`), because it determines which operations count as readers.
+They are used before any search, to narrow the intervals (`porcupine.tighten`) and to find contradictions
+(`porcupine.contradiction`). One narrowing rule is applied here (`Groups.promote`), because it determines
+which operations count as readers: an indeterminate write whose unique value was read did happen.
 """
 
 from __future__ import annotations
@@ -29,8 +30,8 @@ class Intervals:
     required: list[bool]
     dropped: list[bool]
     contradiction: tuple[int, ...] = ()
-    """The indices of operations that cannot all have happened, sorted by call time. Empty unless the rules
-    show such a contradiction without a search.
+    """The indices of operations that cannot all have happened, sorted by call time. Empty unless narrowing
+    the operations' time intervals has shown such a contradiction without a search.
     """
 
 
@@ -74,9 +75,11 @@ class Groups:
         self.readers = {}
 
     def promote(self, intervals: Intervals) -> None:
-        """Marks indeterminate writes as required if they were observed, and as dropped if they cannot be.
+        """Settles indeterminate writes in `intervals` before the linearizability search, where it can.
 
-        It also fills `readers`. This is rule 3 of `porcupine.tighten`.
+        A write whose unique value was read did happen, and is marked as required. One that cannot have been
+        observed is marked as dropped. It also fills `readers`, the index of the operations that read each
+        value.
         """
         read_by_someone: set[Hashable] = set()
         opaque = ANYTHING in self.reads  # does something depend on the state beyond tokens?
@@ -103,7 +106,9 @@ class Groups:
         self._keep_what_the_kept_read(intervals)
 
     def _keep_what_the_kept_read(self, intervals: Intervals) -> None:
-        """Restores each dropped write whose value is read by an optional operation that was kept."""
+        """Puts indeterminate writes that were dropped as unobserved back into the linearizability search, if
+        an indeterminate operation that is still in it reads their value.
+        """
         writers: dict[Hashable, list[int]] = {}
         for index, token in enumerate(self.writes):
             if token is not NOTHING and intervals.dropped[index]:

@@ -193,9 +193,10 @@ class Model(Generic[S]):
         return None
 
     def told(self, value: Any, given: Operation, recorded: Operation) -> Any:
-        """Translates a `Rejected` expected or actual `value` from a shrunk history back to the recorded one.
+        """Converts an expected or actual `value` for an error report, so that it matches what was recorded.
 
-        `given` is the replacement that `without` returned for the operation `recorded`.
+        Shrinking a failing history (`without`) may adjust responses: it has replaced the operation `recorded`
+        by `given`, and `value` comes from the model's rejection of `given`.
         """
         return value
 
@@ -235,16 +236,18 @@ class LastWriter(Model[S]):
         raise NotImplementedError
 
     def writes(self, operation: Operation) -> Hashable:
-        """Returns the token of the value that the operation leaves if it takes effect, or NOTHING.
+        """Returns the token (identity) of the value that the operation writes if it takes effect, or NOTHING.
 
-        For an ok operation, a token means that it did write the value.
+        For an operation that succeeded, a token means that it did write the value.
         """
         raise NotImplementedError
 
     def reads(self, operation: Operation) -> Hashable:
-        """Returns the token of the value that the state must hold for the operation to happen as recorded.
+        """Returns the token (identity) of the value that the state must hold for the operation to happen as
+        recorded.
 
-        Returns NOTHING for a blind operation, and ANYTHING if no single token describes what it needs.
+        Returns NOTHING for an operation that ignores the state, such as a plain write, and ANYTHING if no
+        single token describes what it needs.
         """
         raise NotImplementedError
 
@@ -257,8 +260,10 @@ class LastWriter(Model[S]):
         return None
 
     def token(self, state: S) -> Hashable:
-        """Returns the token of the value in `state`, which `reads` must name for an operation to be
-        accepted.
+        """Returns the token of the value in `state`: the identity by which reads are matched to writes.
+
+        An operation that reads a value is accepted in this state only if `reads` returns the same token for
+        it.
         """
         raise NotImplementedError
 
@@ -266,16 +271,16 @@ class LastWriter(Model[S]):
         return self.writes(operation) is NOTHING
 
     def agrees(self, reader: Operation, writer: Operation) -> bool:
-        """Returns whether `reader`'s response is consistent with `writer`, which wrote the token that it
-        read.
+        """Returns whether `reader`'s whole response is consistent with `writer`, the write that it observed.
 
-        It can be False only if a token is less than the whole state, such as a revision without its value.
+        Reads are matched to writes by a token, the identity of a value. So this can be False only if a token
+        is less than the whole state, such as a revision without its value.
         """
         return True
 
     def resembles(self, reader: Operation, writer: Operation) -> bool:
-        """Returns whether `reader` saw `writer`'s value but under another token, such as at another
-        revision.
+        """Returns whether `reader` saw the value that `writer` wrote, but with another identity (token), such
+        as at another revision.
         """
         return False
 

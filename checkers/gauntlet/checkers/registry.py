@@ -135,10 +135,11 @@ def apply(check: Checker, run: Run, refusal: type[Exception] = HistoryError) -> 
 
 
 def applied(check: Checker, run: Run, refusal: type[Exception] = HistoryError) -> CheckResult:
-    """Runs one check like `apply`, but hides the harness's own traffic if the check is a user's.
+    """Runs one check and returns its result, hiding the harness's own traffic if the check is a user's.
 
-    A user's check may expect only the workload's writes. So it sees neither the liveness trials nor the
-    harness's reads and deletes of data from earlier epochs of a long run.
+    A user's check may expect only the workload's writes. So it sees neither the requests that test liveness
+    nor the harness's reads and deletes of data from earlier parts of a long run. `refusal` is the exception
+    type with which a built-in check rejects its input; it propagates, as in `apply`.
     """
     if not check.module:
         return apply(check, run, refusal)
@@ -222,8 +223,10 @@ def _incomplete(result: CheckResult, run: Run) -> CheckResult:
 
 
 def _without_order(result: CheckResult) -> dict[str, str]:
-    """Returns the certificate summary for a rule-based check. Such a check produces no order of the
-    operations, and needs none to show a violation.
+    """Returns a summary of the evidence for a verdict (its certificate), for a check that only applies rules.
+
+    Unlike a linearizability search, such a check produces no order of the operations, and needs none to show
+    a violation.
     """
     if result.verdict is Verdict.VALID:
         but = ", apart from known bugs" if result.known_bugs else ""

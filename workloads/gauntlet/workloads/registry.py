@@ -108,8 +108,9 @@ def subjects(kinds: Sequence[type[Workload]]) -> frozenset[str]:
 
 
 class Judged(NamedTuple):
-    """The names of the `checks` that judge a run's workloads, and of those that must find evidence
-    (`subjects`).
+    """The names of the `checks` that judge a run's workloads.
+
+    `subjects` names the checks that must find something to judge in the run.
     """
 
     checks: tuple[str, ...]

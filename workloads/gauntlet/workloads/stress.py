@@ -34,8 +34,8 @@ class _Progress:
 
 
 def limited(times: int) -> Callable[[Step], Step]:
-    """Returns a decorator, for use below `@step`, that limits a step to `times` completions per
-    `Swarm.round`.
+    """Returns a decorator that lets a heavy workload step complete only `times` times, over all clients, in
+    each period of `ROUND` seconds. Use it below `@step`.
 
     Only one client at a time takes the step. After a failure, the next client whose member is serving retries
     it.

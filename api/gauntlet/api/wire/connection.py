@@ -452,8 +452,10 @@ class Connection:
             self.consume(stream)
 
     def _data_for_none(self, stream_id: int, flags: int) -> None:
-        """Handles DATA for a stream that is not open: ignores it if the stream lingers, and raises
-        otherwise.
+        """Handles an HTTP/2 DATA frame for a stream that is not open.
+
+        The frame is ignored if the server was done with the stream before the client was (the stream
+        "lingers"). Otherwise it raises a protocol error.
         """
         was_reset = self.lingering.get(stream_id)
         if was_reset is not None:

@@ -144,9 +144,11 @@ class Lock:
                 self.holders.append(first)
 
     def _attribute(self, locks: Locks) -> None:
-        """Sets each claim's requests, releases, lease deadline and owners.
+        """Works out who owns each contender's key (claim) of this lock, and which calls requested and
+        released it.
 
-        The owners are the processes that requested the claim, or obtained or renewed its lease.
+        It also sets the deadline of the key's lease. The owners are the processes that requested the key, or
+        obtained or renewed its lease. `locks` holds the application's indexed calls.
         """
         traffic, requests, releases = locks.traffic, locks.requests, locks.releases
         for claim in self.claims:

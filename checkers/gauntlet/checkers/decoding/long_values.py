@@ -62,7 +62,11 @@ class Packer:
     """
 
     def __init__(self, digests: bool, long: int = LONG) -> None:
-        """Creates a packer that leaves values of up to `long` bytes unchanged."""
+        """Prepares to replace the values in a history that are longer than `long` bytes with their digests.
+
+        A long value's content is stored once. With `digests`, that is done only for the values that
+        Gauntlet's own workloads wrote.
+        """
         self._digests, self._long = digests, long
         self._settled: set[str] = set()  # stored, or never to be
         self._snapshots: dict[object, Any] = {}  # by stream: the hash so far
@@ -101,10 +105,12 @@ class Packer:
         return piece
 
     def _value(self, value: Any, store: bool | None) -> Any:
-        """Returns a short value unchanged, and a long one as its digest and length.
+        """Returns a value as the history file stores it: a short one unchanged, a long one as digest and
+        length.
 
-        The first mention with a `store` other than None decides whether the content is included. None leaves
-        that decision to the request that wrote the value.
+        `store` says whether to add the long value's content. Only the first call for that value with True or
+        False counts, so the content is stored at most once. None leaves the decision to the request that
+        wrote the value.
         """
         if len(data := c.data(value)) <= self._long:
             return value

@@ -137,8 +137,10 @@ class Watches(Stream):
         ]
 
     def _watcher(self, identity: int, at: int, number: int) -> Watcher:
-        """Returns the watcher with this watch ID, whether active or ended. For an ID that never existed,
-        creates a placeholder watcher with an empty request.
+        """Returns the watcher with the watch ID `identity`, whether active or ended.
+
+        For an ID that never existed, creates a placeholder watcher with an empty request, dated to the time
+        `at` and the history line `number`.
         """
         known = self.active.get(identity) or self.ended.get(identity)
         if known is None:

@@ -179,10 +179,11 @@ class Timeline:
         return self._latest[place - 1]
 
     def due(self, before: int, unknown: int = 0) -> int:
-        """Returns the latest time at which the lease's TTL runs out, given the renewals called before
-        `before` and that each new leader restarts the TTL.
+        """Returns the latest time at which the lease's TTL runs out, given the renewals called before the
+        time `before` and that each new leader restarts the TTL.
 
-        `unknown` is the ns that each new leader may add beyond `Bounds.extension`.
+        A new leader also adds an election timeout. `unknown` is the ns that it may add beyond the assumed
+        one.
         """
         if (end := self.runs_out(before)) == NEVER:
             return NEVER
@@ -203,14 +204,18 @@ class Timeline:
         return self.backlog.wait(due, self.bounds.late) if self.backlog else 0
 
     def latest_end(self, before: int, unknown: int = 0) -> int:
-        """Returns the last time at which the lease can still exist, given the renewals called before `before`
-        and allowing for leader changes and a late revocation.
+        """Returns the last time at which the lease can still exist, given the renewals called before the time
+        `before` and allowing for leader changes and a late revocation.
+
+        `unknown` is the ns that each new leader may add to the TTL beyond the assumed election timeout.
         """
         return min(NEVER, self._deadline(self.due(before, unknown)))
 
     def extended(self, call: int, back: int) -> str:
-        """Returns the election or fault because of which the lease may have more time left than its last
-        renewal gave it, or "". A keep-alive cancels any earlier extension.
+        """Names the election or fault that may have given the lease more time than its last renewal did, for
+        a request that lasted from time `call` to time `back`. Returns "" if there is none.
+
+        A keep-alive cancels any earlier extension.
         """
         done = (
             each for each in reversed(self._by_call[: bisect_left(self._calls, call)]) if each.back < call
@@ -567,8 +572,10 @@ def _as_granted(line: Timeline, operation: Operation, told: int | None, tally: T
 
 
 def _answer(line: Timeline, operation: Operation, tally: Tally) -> None:
-    """Checks the granted TTL, remaining TTL and keys in a time-to-live response for an existing lease (rule
-    5).
+    """Checks that a time-to-live response for an existing lease is plausible.
+
+    The granted TTL must match a grant, the remaining TTL must fit the last renewals, and the listed keys must
+    have been attached.
     """
     answer = operation.response
     assert isinstance(answer, c.TimeToLiveAnswer)
@@ -612,8 +619,9 @@ def _latest_start(line: Timeline, moment: int) -> int:
     """Returns the latest time at which the lease's TTL can have been started or restarted, as of `moment` and
     under an unchanged leader.
 
-    The leader starts a grant's TTL when it applies the grant (`lessor.Grant`). It has done so once it shows a
-    later revision or responds about the lease, and at most `Bounds.late` after a follower's response.
+    The leader starts a grant's TTL when it applies the grant (etcd's `lessor.Grant`). It has done so once it
+    shows a later revision or responds about the lease, and at most a grace period (`Bounds.late`) after a
+    follower's response.
     """
     renewals = [each for each in line.lease.renewals if each.call <= moment]
     latest = max(each.back for each in renewals)
@@ -629,8 +637,10 @@ def _latest_start(line: Timeline, moment: int) -> int:
 
 
 def _most_under_an_excuse(line: Timeline, operation: Operation, granted: int) -> int:
-    """Returns the most seconds that a lease can have left if a new leader has restarted its TTL
-    (`lessor.Promote`). That restart was no later than the last election or delay of the leader.
+    """Returns the most seconds that the response to `operation` may give a lease as its remaining TTL, if a
+    new leader has restarted the `granted` TTL (etcd's `lessor.Promote`).
+
+    That restart was no later than the last election or delay of the leader.
     """
     bounds, called = line.bounds, operation.call_time_ns
     back = operation.return_time_ns or called
@@ -777,8 +787,9 @@ def store_was_new(operations: Sequence[Operation]) -> bool:
 
 
 def strangers(operations: Sequence[Operation], tally: Tally, guarantee: str = "granted") -> None:
-    """Reports each response that shows a lease that had never been granted (rule 8). It does nothing unless
-    the store was new when the history began.
+    """Reports each response that shows a lease that had never been granted, as a violation of `guarantee`.
+
+    It does nothing unless the store was new when the history began.
     """
     if not store_was_new(operations):
         return

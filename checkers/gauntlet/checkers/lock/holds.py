@@ -494,8 +494,9 @@ class Holders:
         fail(self.tally, "kept", Code.HOLDER_LOST_KEY, text, hold.operation, operation)
 
     def kept(self, writes: Sequence[Guarded]) -> None:
-        """Counts each guarded write that succeeded as an observation of the guarantee `kept`, that a holder
-        keeps its key.
+        """Counts how often the guarantee that a lock holder keeps its key was tested.
+
+        Each successful write in `writes` counts once, because it was conditional on the holder's key.
         """
         self.tally.saw("kept", sum(1 for write in writes if write.revision is not None))
 

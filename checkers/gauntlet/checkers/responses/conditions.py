@@ -126,6 +126,9 @@ class Conditions:
     def learner(self, member: int, back: int) -> bool:
         """Returns whether the member with this ID may have joined as a learner. A voter never becomes a
         learner.
+
+        A learner must have been requested before the ID was first seen, or by the time `back` if it never
+        was.
         """
         return self.requested("Cluster/MemberAdd", self.first_seen.get(member, back), isLearner=True)
 

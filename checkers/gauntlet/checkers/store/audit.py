@@ -127,8 +127,11 @@ class Audit:
     def _fail(
         self, guarantee: str, label: str, why: str, *operations: Operation, certain: bool = False, **more: Any
     ) -> Finding:
-        """Builds a finding, reports it and returns it. `certain` means that it does not depend on the
-        contents of any revision, so it is a violation whatever was guessed.
+        """Builds a finding that `guarantee` was violated, reports it and returns it.
+
+        Where the history leaves a revision's contents open, the check guesses them, and a finding may then
+        count only as a doubt. `certain` means that it depends on no revision's contents, so it is a violation
+        whatever was guessed.
         """
         kind = RecodedFinding if "former_code" in more else Finding
         finding = kind.of(guarantee, label, f"{why}.", *operations, **more)
@@ -179,8 +182,11 @@ class Audit:
         )
 
     def _is_a_conflict(self, operation: Operation, call: Any, response: Any) -> bool:
-        """Returns whether a failed txn is acceptable for a store with inexact conflicts: its comparison was
-        false at some revision during the call, and its reads are right at some such revision.
+        """Returns whether a failed txn is acceptable for a store that may compare and read at different
+        revisions (the trait `inexact-conflicts`).
+
+        It is if its comparison was false at some revision during the call, and its reads are right at some
+        such revision.
         """
         shown, store = self.known.shown, self.store
         if getattr(response, "succeeded", None) is not False or not covered(store, call):
@@ -353,6 +359,8 @@ class Audit:
     def _missed(self, operation: Operation, revision: int, newest: int) -> Sequence[Operation]:
         """Returns the writes that prove a read of one key stale: the write whose value it returned (if known)
         and the completed write that it missed. Empty if there is no such proof.
+
+        The read was served from `revision`, although the revision `newest` had been seen before its call.
         """
         call = operation.call
         if not isinstance(call, c.Range) or call.end or call.revision:

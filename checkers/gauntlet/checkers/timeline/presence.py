@@ -108,7 +108,8 @@ Setting = tuple[Moment, Hashable]
 
 
 class _Horizon(NamedTuple):
-    """The cutoff times before which a fact's values are known to have been overwritten.
+    """The cutoff that tells which old values of a piece of replicated state, such as an alarm, are known to
+    have been overwritten.
 
     Values set before `time` are gone. The exception is `shown`, the value that a response showed at that
     time, whose cutoff is `earlier`.
@@ -168,7 +169,9 @@ class Fact:
             self._horizons.append(self._horizons[-1].after(at.call, value))
 
     def can_be(self, value: Hashable, window: Window) -> bool:
-        """Returns whether the fact can have had this value at some moment of the window."""
+        """Returns whether this piece of replicated state, such as an alarm, can have had `value` at some
+        moment of the time window.
+        """
         horizon = self._horizons[max(bisect_right(self._returns, window.start) - 1, 0)].of(value)
         return self._is_set_after(horizon, value, window) or self._is_set_after(horizon, UNKNOWN, window)
 
@@ -184,8 +187,11 @@ class Fact:
         return False
 
     def holds(self, window: Window, test: Callable[[Any], object] = bool) -> Truth:
-        """Returns YES if every value that the fact can have had during the window passes `test`, NO if none
-        does, and otherwise MAYBE.
+        """Returns whether this piece of replicated state, such as an alarm, passed `test` during the time
+        window.
+
+        The answer is YES if every value that it can have had then passes, NO if none does, and otherwise
+        MAYBE.
         """
         results = set()
         for value in self._values:
@@ -196,7 +202,9 @@ class Fact:
         return Truth.of(results.pop()) if len(results) == 1 else Truth.MAYBE
 
     def was_ever_set(self, value: Hashable) -> bool:
-        """Returns whether `value` is the fact's initial value or one that some request may have set."""
+        """Returns whether this piece of replicated state, such as a password, began with `value`, or some
+        request may have set it to that.
+        """
         return value in self._changes
 
 

@@ -28,10 +28,11 @@ class Reading:
 
 
 def read(txns: Txns) -> dict[str, Reading]:
-    """Builds the dependency graph by values and, if revisions are recorded, by revisions, and returns them
-    under BY_VALUE and BY_REVISION.
+    """Builds the dependency graphs of a history of transactions, in which cycles are later searched for.
 
-    Raises Unsuitable if the history breaks a rule of the workload, so that nothing can be inferred.
+    One is inferred from the values read (key BY_VALUE), and one from etcd's revisions if they are recorded
+    (key BY_REVISION). Raises Unsuitable if the history breaks a rule of the workload, so that nothing can be
+    inferred.
     """
     analyses: list[Analysis] = []
     if txns.lists:

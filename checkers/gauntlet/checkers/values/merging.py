@@ -72,9 +72,11 @@ def judge_linked(part: Part, searcher: Searcher) -> tuple[Verdict, Part]:
 
 
 def _narrowed(actions: Sequence[Action], first: Value) -> dict[Action, bytes | None]:
-    """Delays the call time of each multi-key read to the first call that writes each value that it read.
+    """Narrows the time intervals of multi-key reads: a read cannot happen before its values were written.
 
-    Returns the actions in the same order, each mapped to the key that delayed it, or to None.
+    Each read's call time is delayed to the first call that writes each value that it read, except `first`,
+    the keys' initial value. Returns the actions in the same order, each mapped to the key that delayed it, or
+    to None.
     """
     written_at: dict[tuple[bytes, Value], int] = {}
     for action in sorted(actions, key=lambda action: -action.called):
@@ -95,7 +97,10 @@ def _narrowed(actions: Sequence[Action], first: Value) -> dict[Action, bytes | N
 
 
 def _projected(keys: Keys, of_key: Mapping[bytes, Sequence[Action]]) -> dict[Action, Action]:
-    """Returns a map from each action restricted to `keys` to the original action."""
+    """Cuts a history's steps (actions) down to what they do with `keys`, to check those keys by themselves.
+
+    Returns a map from each reduced action to the original. `of_key` lists the actions that touch each key.
+    """
     touched: dict[Action, list[bytes]] = defaultdict(list)
     for key in keys:
         for action in of_key.get(key, ()):
@@ -111,9 +116,11 @@ def _unite(group_of: dict[bytes, Keys], keys: Iterable[bytes]) -> None:
 
 
 def _precedences(key: bytes, order: Sequence[Action], first: Value) -> Iterator[tuple[Action, Action]]:
-    """Yields the (earlier, later) pairs of one key's linearization that a merged order must preserve.
+    """Yields the (earlier, later) pairs of one key's linearization `order` that must be preserved when it is
+    merged with those of other keys.
 
-    The writes keep their order. A read may move across writes whose values it also accepts.
+    The writes keep their order. A read may move across writes whose values it also accepts. `first` is the
+    key's initial value.
     """
     writes = [action for action in order if key in action.writes]
     values = [first, *(write.writes[key] for write in writes)]

@@ -1,10 +1,14 @@
-"""Optional actions for what happens to a key without a request: a lease ends, or the key was there before.
+"""Lets the linearizability search explain what happens to a key without a request: a lease ends, or the key
+was there before the history began.
+
+Such events become optional actions: steps that the search may place in its order, or leave out.
 
 1. A value that was put with a lease may be deleted at any time, once for each such put.
-2. Unless the store began empty, a key begins as INHERITED, which no read accepts. One optional action for
-   each value that an early operation names turns that into the value. Such a value may have a lease.
-3. Optional writes of values that nobody names cannot be told apart. They all write UNNAMED, so that the
-   search counts them and does not try their subsets.
+2. Unless the store began empty, a key begins with the placeholder INHERITED, which no read accepts. One
+   optional action for each value that an early operation names turns that into the value. Such a value may
+   have a lease.
+3. Optional writes of values that nobody reads or compares cannot be told apart. They all write the
+   placeholder UNNAMED, so that the search counts them and does not try their subsets.
 """
 
 from __future__ import annotations
@@ -18,10 +22,12 @@ from porcupine import Operation
 
 
 def unrequested(actions: Sequence[Action], operations: Iterable[Operation], scope: Scope) -> list[Action]:
-    """Returns optional actions for lease expiries and for values that keys had before the history.
+    """Returns optional steps with which the linearizability search can explain what no client requested:
+    lease expiries, and values that keys had before the history.
 
-    These are the module's rules 1 and 2. It also applies rule 3 to `actions` in place: optional writes of
-    values that no condition names become UNNAMED. `operations` are all operations that may have taken effect.
+    It also edits `actions` in place: optional writes of values that nobody reads or compares all get the
+    placeholder UNNAMED, so that the search need not tell them apart. `operations` are all operations that may
+    have taken effect. `scope` says, among other things, whether the store began empty.
     """
     named = {(condition.key, condition.operand) for action in actions for condition in action.conditions()}
     ordered = {
@@ -57,7 +63,8 @@ def _may_leave_a_lease(put: c.Put, scope: Scope) -> bool:
 
 
 def _expiry(key: bytes, value: Value | None, since: int) -> Action:
-    """Returns an optional action that deletes the key while it holds `value`, as a lease expiry does.
+    """Returns a step for the linearizability search that stands for a lease expiry: it deletes the key while
+    it holds `value`, at any time after `since` or never.
 
     If `value` is None, the key is deleted whatever it holds.
     """

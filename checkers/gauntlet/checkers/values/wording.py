@@ -90,10 +90,10 @@ def of_core(core: Core, actions: Mapping[bytes, Sequence[Action]], history: Sequ
 
 
 def _rival(observer: Action, core: Core) -> Operation | None:
-    """Returns the operation with which `observer` forms a lost update, or None.
+    """Returns the other operation of a lost update that involves `observer`, or None if there is none.
 
-    That is the counterexample's only other observer, if both read and replaced the same value of its single
-    key.
+    `core` is a minimal non-linearizable history on one key. It shows a lost update if exactly two of its
+    steps observe the key, and both read and replaced the same value.
     """
     (key,) = core.keys
     observed = observer.reads.get(key, PRESENT)
@@ -106,7 +106,10 @@ def _rival(observer: Action, core: Core) -> Operation | None:
 
 
 def _certain(action: Action) -> Iterator[Condition]:
-    """Yields the conditions that must hold for the action, omitting those that are one of several options."""
+    """Yields the conditions on keys that certainly held if this step of a history happened.
+
+    Conditions that are only alternatives ("A or B") are omitted.
+    """
     alternatives = {condition for clause in action.clauses if len(clause) > 1 for condition in clause}
     return (condition for condition in action.conditions() if condition not in alternatives)
 
@@ -146,10 +149,11 @@ def _overtaken(
     sources: Sequence[Action],
     actions: Sequence[Action],
 ) -> Wording | None:
-    """Describes a stale observation, or returns None if the observation is not shown to be stale.
+    """Describes a stale read for a violation report, or returns None if the read is not shown to be stale.
 
-    It is stale if an operation after all `sources` of the observed value, and before `observer`, wrote or
-    read a conflicting value.
+    `observer`, a step of `operation`, found that a key met `condition`, and `sources` are the writes that can
+    explain that. It is stale if one of `actions` wrote or read a conflicting value after all `sources` and
+    before `observer`.
     """
     key = condition.key
     last = max((source for source in sources if source.returned is not None), key=_RETURNED, default=None)

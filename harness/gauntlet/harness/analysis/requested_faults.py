@@ -23,8 +23,8 @@ def needed_checks(faults: Iterable[FaultRecord]) -> set[str]:
 
 
 def discount_unjudged(faults: Iterable[FaultRecord], checked: Mapping[str, CheckResult]) -> bool:
-    """Clears `took_effect` on each fault whose purpose is to test a guarantee that was never judged. Returns
-    whether there was such a fault.
+    """Marks a fault as having had no effect if it exists to test one guarantee, and the checks' results in
+    `checked` show that this guarantee was never judged. Returns whether there was such a fault.
     """
     found = False
     for fault in faults:

@@ -215,8 +215,11 @@ class Visit:
         self._add_sample(cell, figures, load, self._progress.spans, kinds)
 
     async def measure_the_rest(self, only: Sequence[Cell], required: Collection[Cell]) -> None:
-        """Measures what follows the closed loops: the fixed-rate loads, or a one-time operation. If `only` is
-        not empty, no other rates are measured.
+        """Runs the benchmark measurements that follow those with a fixed number of callers (closed loops):
+        the fixed-rate loads, or a one-time operation.
+
+        If `only` lists configurations, no other rates are measured. When rates rise automatically, those in
+        `required` are measured even after the target has fallen behind.
         """
         plan, part = self._plan, self._part
         if part.load in TIMED:
@@ -234,8 +237,10 @@ class Visit:
                 await self.measure(part.cell(rate=rate), lag)
 
     async def _climb(self, peak: float, lag: float, required_rates: set[float]) -> None:
-        """Measures the load at rising request rates until the target falls behind. The `required_rates` are
-        measured even after that.
+        """Measures the load at rising request rates, derived from the `peak` throughput, until the target
+        falls behind.
+
+        The `required_rates` are measured even after that. Each warm-up is extended by `lag` seconds.
         """
         keeps_up = True
         for rate in sorted(required_rates.union(climb(peak))):
@@ -283,8 +288,10 @@ class Visit:
         return kinds
 
     def _has_skipped_cells(self) -> bool:
-        """Returns whether this extra round has skipped earlier configurations. The store then holds less data
-        than in a planned round, so its memory use is not comparable.
+        """Returns whether this benchmark round is beyond the planned ones, and has skipped load
+        configurations that come before the current one.
+
+        The store then holds less data than in a planned round, so its memory use is not comparable.
         """
         if self._round <= self._plan.rounds:
             return False

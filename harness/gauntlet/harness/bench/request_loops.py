@@ -93,7 +93,9 @@ class Tally:
     kinds: dict[str, list[float]] = field(default_factory=dict)
     """The latencies grouped by kind, for a load that has several kinds of operation."""
     overtime: float = 0.0
-    """The total seconds for which operations were still in flight after the end of their turn."""
+    """The total seconds for which operations were still in flight after the end of their turn: the stretch
+    for which a benchmark measures one target before it switches to the next.
+    """
 
     def ended(self, planned: float, now: float, error: str = "", kind: str = "") -> None:
         if error:
@@ -106,7 +108,10 @@ class Tally:
         self._record(planned, now, now - planned, kind)
 
     def refused(self, planned: float, now: float, kind: str = "") -> None:
-        """Records the latency NEVER for a refused operation, whose errors have been counted already."""
+        """Records an operation that was due at `planned` and refused at `now` as never served.
+
+        It gets the longest latency, NEVER. Its errors have been counted already.
+        """
         self._record(planned, now, NEVER, kind)
 
     def _record(self, planned: float, now: float, latency: float, kind: str) -> None:
@@ -168,7 +173,10 @@ class Loop:
         scheduler.call_at(window.end, self.check)
 
     def begin_turn(self, until: float) -> None:
-        """Starts a turn of the measurement, in which the callers begin operations until the time `until`."""
+        """Resumes the load for one turn, in which the callers begin operations until the time `until`.
+
+        A turn is the stretch for which a benchmark measures one target before it switches to the next.
+        """
         self.again_until = self._turn_end = until
         waiting, self._waiting = self._waiting, []
         for calls in waiting:
@@ -176,7 +184,10 @@ class Loop:
         self.scheduler.call_at(until, self.check)
 
     def wait_for_turn(self, calls: Calls, now: float) -> None:
-        """Parks a caller until the next turn, because its operation ended after the current one."""
+        """Parks a benchmark's caller, which sends on `calls`, until its target is measured again.
+
+        Targets are measured in alternating turns, and the caller's operation ended at `now`, after its turn.
+        """
         if self._turn_end < inf:
             self.tally.overtime += now - self._turn_end
             self._waiting.append(calls)
@@ -189,7 +200,10 @@ class Loop:
         self.under_way.clear()
 
     def cut_short(self, caller: _Caller) -> None:
-        """Drops a caller whose request the write budget blocked, and stops the loop."""
+        """Stops the benchmark's load because it has written as much as it may (its write budget).
+
+        `caller`, whose request was blocked for that reason, is dropped.
+        """
         self.under_way.remove(caller)
         self.stop()
 

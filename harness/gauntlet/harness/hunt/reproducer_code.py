@@ -89,7 +89,7 @@ def listens(endpoint: str, seconds: float = 10) -> bool:
 
 
 def main(endpoint: str) -> int:
-    """Sends the requests to a fresh member, and returns the exit code.
+    """Tries to reproduce a bug by sending this script's requests to a fresh member. Returns the exit code.
 
     1 means that the last response, or the stream's output, was the wrong one; 0 that it was not; 2 that no
     member listens.

@@ -172,9 +172,11 @@ def _begin(
 
 
 def _draws_delays(plan: Plan, dask: str | None, say: Say) -> bool:
-    """Returns whether the hunt's seeds may choose lock delays, which need an etcd that Gauntlet builds.
+    """Returns whether the runs of a hunt (a search over many seeds) may insert pauses where etcd takes a
+    mutex.
 
-    It builds that etcd if necessary. dask workers may have no Go toolchain for that.
+    These lock delays make races more likely. They need an etcd that Gauntlet builds, which is done here if
+    necessary. The workers of a `dask` cluster may have no Go toolchain for that.
     """
     spec = plan.spec
     if plan.delays_locks:
@@ -199,8 +201,11 @@ def _plans(
     table: Table | None = None,
     steering: Steering | None = None,
 ) -> Iterator[Plan]:
-    """Yields the plan of each consecutive seed, skipping those in `done`. Episodes are drawn only with a
-    `table`.
+    """Yields the plan of a run for each consecutive seed of a hunt, skipping the seeds in `done`.
+
+    `asked` holds the hunt's options. Episodes (short experiments that interrupt etcd at a chosen place in its
+    code) are drawn only with a `table`, the record of the places reached and tried so far. `steering` aims
+    some of them at the code that a patch changes.
     """
     given = dict(asked["given"])
     target, first = given.pop("target"), given.pop("first")

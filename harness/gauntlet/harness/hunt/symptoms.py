@@ -46,10 +46,11 @@ class Symptom:
     """A kind of violation, without the details of one run, so that failures of different runs can be
     compared.
 
-    `check` is the name of the check, or KNOWN or GRAVE with the bug's reference as `label`. `code` identifies
-    the violation, and `label` is for people. Hunts of earlier releases stored no code, so it follows from the
-    label by default. `call` is the kind of request, or the error that it should not have got; for DAMAGE, it
-    is what the member was doing at its last fault.
+    `check` is the name of the check that found it. For a known bug it is KNOWN, or GRAVE if the bug fails the
+    run all the same, and `label` is the bug's reference. `code` identifies the violation, and `label` is for
+    people. Hunts of earlier releases stored no code, so it follows from the label by default. `call` is the
+    kind of request, or the error that it should not have got. For lasting damage to a member's data (DAMAGE),
+    it is what the member was doing at its last fault.
     """
 
     check: str
@@ -77,9 +78,10 @@ class Symptom:
 
     @classmethod
     def of_damage(cls, diagnosis: Diagnosis, members: Members) -> Symptom | None:
-        """Returns the symptom for lasting damage to a member's store.
+        """Returns the symptom (kind of failure) for a run in which a member's data stayed wrong.
 
-        Returns None if the diagnosis found no damage, or if the comparison of hashes already reports it.
+        Returns None if the run's diagnosis found no such damage, or if the comparison of the members' hashes
+        already reports it.
         """
         fault = diagnosis.last_fault
         if diagnosis.harm is None:
@@ -188,11 +190,12 @@ def findings_by_symptom(
     diagnosis: Diagnosis | None = None,
     members: Members | None = None,
 ) -> dict[Symptom, Explanation]:
-    """Returns the first violation of each symptom: those from the members' logs, then the rest in time order.
+    """Groups a run's violations by kind (symptom), and returns the explanation of the first of each kind.
 
-    The diagnosed cause comes before everything that it explains. Lasting damage explains everything except
+    Those from the members' logs come first, then the rest in time order. The cause that `diagnosis` names
+    comes before everything that it explains. Lasting damage to a member's data explains everything except
     what showed well before the member's last fault, and what looks like a known bug after that fault is left
-    out.
+    out. `rpcs` and `errors` map the IDs of the history's lines to their RPC names and error messages.
     """
     timed = sorted(evidence(checks), key=lambda pair: pair[1].get("at_ns") or 0)
     found = [(_with_call(symptom, about, rpcs, errors), about) for symptom, about in timed]
@@ -229,10 +232,11 @@ def _with_call(
 def _around_damage(
     found: Sequence[tuple[Symptom, Explanation]], damage: Symptom, diagnosis: Diagnosis, members: Members
 ) -> list[tuple[Symptom, Explanation]]:
-    """Returns the violations with the damage symptom inserted before those that it may have caused.
+    """Adds `damage`, the finding that a member's data stays wrong, to a run's violations `found`. Returns
+    them with the damage placed before those that it may have caused, so that a cause precedes its effects.
 
-    A violation has the time at which its revision was first seen. That is somewhat before the fault if the
-    member has rewritten the revision.
+    A violation has the time at which its revision was first seen. That is somewhat before the damaging fault
+    if the member has rewritten the revision.
     """
     last_ns = max((about.get("at_ns") or 0 for _, about in found), default=0)
     since_ns, _ = lead_up(diagnosis, members, last_ns)
@@ -249,9 +253,10 @@ def _around_damage(
 
 
 def _is_seen_by_revisions(by_values: CheckResult, checks: Sequence[CheckResult]) -> bool:
-    """Returns whether the revision-based `etcd` check also reports the wrong data that `by_values` found.
+    """Returns whether the result `by_values`, of the check that looks only at values, is redundant because
+    the revision-based `etcd` check reports the wrong data too.
 
-    Both must report it in the same way: as a violation, or as suppressed.
+    Both must report it in the same way: as a violation, or as suppressed because it is a known bug.
     """
     for check in checks:
         if check.name == "etcd":
@@ -263,11 +268,11 @@ def _is_seen_by_revisions(by_values: CheckResult, checks: Sequence[CheckResult])
 
 
 def evidence(checks: Sequence[CheckResult]) -> Iterator[tuple[Symptom, Explanation]]:
-    """Yields each violation and known bug of a run as a symptom without its `call`, with its explanation.
+    """Yields each violation and known bug of a run as a (symptom, explanation) pair.
 
-    The explanation includes the name of its `check`. A member's failure to recover is left out under the
-    CORRUPT alarm, which explains it. A violation found by values counts only if the check by revisions has
-    missed it.
+    A symptom is a kind of violation; its kind of request is not filled in yet. The explanation includes the
+    name of its `check`. Redundant violations are left out: a member's failure to recover if a CORRUPT alarm
+    explains it, and wrong data that the check of values found if the check of revisions found it too.
     """
     checks = [
         check for check in checks if check.name != BY_VALUES or not _is_seen_by_revisions(check, checks)

@@ -103,9 +103,10 @@ async def measured(
     shrunk: bool = False,
     more: Callable[[], bool] = lambda: True,
 ) -> Repeatable:
-    """Repeats a failing run to measure how often it shows the symptom. Raises TooRare if that is too seldom.
+    """Repeats the failing run `example` to measure how often it shows the symptom.
 
-    A plan with episodes is first shrunk for as long as `more` returns true, unless it is already `shrunk`.
+    Raises TooRare if that is too seldom. A plan with episodes (short crash experiments) is first minimized
+    for as long as `more` returns true, unless `shrunk` says that this has been done.
     """
     if example.plan.episodes and not shrunk and (again := await workers.run(example.plan)).shows(symptom):
         example = await shrink(again, symptom, workers.run, workers.size, more)
@@ -198,8 +199,10 @@ def _nearest(site: str, reached: Collection[str]) -> list[str]:
         return int(re.findall(r"\+(-?\d+)", name)[0])
 
     def name(function: str) -> list[str]:
-        """Returns the site's kind and the last word of its function's name, since the type or package may
-        have been renamed.
+        """Returns a loose name for a place in etcd's code, by which to find it in another version.
+
+        The name is the kind of place (such as `select`) and the last word of its function's name, since the
+        type or package may have been renamed.
         """
         kind, innermost, *_ = function.split(":")
         return [kind, *[word for word in innermost.lower().split(".") if not word.startswith("func")][-1:]]

@@ -22,8 +22,9 @@ from gauntlet.workloads.registry import find
 LEAST_SECONDS: Final = 60.0  # of a hunt that is worth the build of another release
 _EVERY: Final = 16  # seeds
 _NOT_WITH: Final = {"faults", "episodes", "application", "duration", "failpoints", "flags", "env"}
-"""The options that turn a hunt's upgrade runs off: with any of them, the user has decided what a run does, or
-has given settings for the target's release.
+"""The options with which a hunt (a search over many seeds) makes no runs that upgrade etcd from an older
+release. With any of them, the user has decided what a run does, or has given settings for the target's
+release.
 """
 _SIZES: Final = (1, 3, 3, 3)
 _DOWNGRADE_SHARE: Final = 0.5

@@ -102,8 +102,11 @@ def renewed_too_late(finding: Finding, operations: Sequence[Operation]) -> bool:
 
 
 def before_the_leader_knew(finding: Finding, operations: Sequence[Operation]) -> bool:
-    """Returns whether a response about a lease ignored a grant or an end that another member had already
-    reported.
+    """Returns whether a violation looks like the known etcd bug in which a lagging leader answers for a
+    lease.
+
+    Its keep-alive or time-to-live response ignores a grant or an end of the lease that another member had
+    already reported.
     """
     early = finding.has(Code.LEASE_ENDED_EARLY, Code.LEASE_ENDED_EARLY_WITH_REUSED_ID)
     first = (object,) if finding.has(Code.LEASE_CAME_BACK) else (c.Grant,) if early else ()
@@ -125,9 +128,10 @@ STREAM_ENDED: Final = "the stream was ended"
 
 
 def inner_watch_hangs(finding: Finding, _operations: Sequence[Operation]) -> bool:
-    """Returns whether the finding shows that the member's internal watch for locks and elections hangs.
+    """Returns whether a violation looks like the known etcd bug in which a member's internal watch for locks
+    and elections hangs.
 
-    Ordinary watches are tried earlier, so they worked. A hang that a write ended does not count.
+    Gauntlet tests ordinary watches earlier, so those worked. A hang that a write ended does not count.
     """
     if finding.has(Code.OBSERVER_STALLED):
         return True
@@ -179,8 +183,11 @@ def waiter_stayed(finding: Finding, _operations: Sequence[Operation]) -> bool:
 
 
 def promotion_hangs(finding: Finding, operations: Sequence[Operation]) -> bool:
-    """Returns whether the finding is that MemberPromote requests got no response under load, or that the
-    audit's test request for a promotion failed.
+    """Returns whether a violation looks like the known etcd bug in which, with authentication on, only the
+    leader can promote a learner.
+
+    Either MemberPromote requests got no response under load, or Gauntlet's own test request for a promotion
+    failed.
     """
     if finding.has(Code.NEVER_ANSWERED):
         return any(map(triggers.promotion, operations))

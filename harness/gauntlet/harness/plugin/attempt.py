@@ -52,7 +52,7 @@ _LONGEST_NAME: Final = 200  # characters of a folder's name
 
 
 class Attempt:
-    """One execution of a pytest test that uses Gauntlet. It is the `Owner` of the test's runs."""
+    """One execution of a pytest test that uses Gauntlet, with its settings, cluster, runs and outcome."""
 
     def __init__(self, item: pytest.Item, seeds: Seeds | None = None) -> None:
         self.item, self.name = item, item.nodeid
@@ -200,10 +200,10 @@ class Attempt:
         return self.crash
 
     def note_unapplied(self) -> list[str]:
-        """Notes the settings that a test with a running cluster has left unused.
+        """Records which of a pytest test's settings had no effect on its running cluster.
 
-        Returns a message for each unused item that the test depends on: a value of its own mark,
-        authentication, or a scenario that it never entered.
+        Returns a message for each unused item that the test depends on: a value in its own `gauntlet` mark,
+        authentication, or a scenario whose `with` block it never entered.
         """
         if self.cluster is None:
             return []
@@ -380,8 +380,10 @@ def _panics(target: Target) -> list[str]:
 
 
 def settings_of(resolved: Resolved, seeds: Seeds, keep_data: bool = True) -> Settings:
-    """Builds a cluster's `Settings` from the resolved values. The seed is `seeds.first` unless the values fix
-    one.
+    """Builds the settings of a test's cluster from `resolved`, the option values gathered from all sources.
+
+    The seed is the first of `seeds`, unless the values fix one. `keep_data` is the default for keeping the
+    members' data.
     """
     settings = Settings.of({"keep_data": keep_data, **resolved.values})
     if not settings.draws_seed:

@@ -55,9 +55,10 @@ _KILLED = -9  # the return code after SIGKILL
 
 
 class Member:
-    """One member of a cluster. A method that needs a part which the member lacks raises TargetError.
+    """One member of a cluster, with the methods by which faults act on its process, disk and clock.
 
-    A subclass may override those methods instead of having the part.
+    Those three parts are optional. A method that needs a part which the member lacks raises TargetError. A
+    subclass may override those methods instead of having the part.
     """
 
     connect: Callable[[str, float], EtcdClient]  # that of its target

@@ -212,7 +212,9 @@ class RestorableDisk(Disk):
 
     @abstractmethod
     async def replace_data(self, new: NewCluster, folder: Path) -> None:
-        """Replaces the data of the member, which is down, by what `unpack` has made."""
+        """Replaces the data of the member, which is down, by the snapshot that `unpack` has restored into
+        `folder` for the cluster `new`.
+        """
 
 
 class Clock(ABC):

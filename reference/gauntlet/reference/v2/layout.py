@@ -69,9 +69,9 @@ class Draft:
         self._past = Past(store)
         self.changes: dict[bytes, bytes | None] = {}
         self.cleared = b""
-        """A key prefix under which the draft deletes everything, or empty for none.
+        """A key prefix under which this set of uncommitted changes deletes everything, or empty for none.
 
-        This must be the draft's last change, because reads of the draft ignore it.
+        This must be the last of the changes, because reads through this object ignore it.
         """
 
     def stored(self, key: bytes) -> mvccpb.KeyValue:

@@ -1,4 +1,7 @@
-"""Generates the recovery of one round of a sequence: one or two registered faults that hit a member.
+"""Generates the faults for a generated conformance test (a sequence), which runs in rounds.
+
+Each round changes the store's state, and one or two registered faults hit a member, which has to recover.
+Those fault steps are called the round's recovery.
 
 Rules:
 1. The round's state changes are made before the first fault, or while it is in force.
@@ -31,10 +34,11 @@ _IDLE_SECONDS_ALONE: Final = (*_IDLE_SECONDS, 330.0)  # etcd's slowest timers ru
 
 @dataclass(frozen=True, slots=True)
 class Recovery:
-    """The faults and other steps that `member` undergoes in one round of a sequence.
+    """The faults and other steps that `member` undergoes in one round of a generated test.
 
-    The steps of `first` come before the round's state changes are prepared, and those of `before` just before
-    they are made. The `stages` follow the changes, and the member's state is probed after each.
+    A round changes the store's state, to see whether the changes survive the faults. The steps of `first`
+    come before the changes are prepared, and those of `before` just before they are made. The `stages` follow
+    the changes, and the member's state is probed after each.
     """
 
     stages: Sequence[Sequence[Step]]
@@ -85,7 +89,11 @@ class Recoveries:
         self._senders: set[str] = set()  # of snapshots, since they were last restarted here
 
     def draw(self, faults: Sequence[str]) -> Recovery:
-        """Returns a recovery with these faults. Its member, timing and other details are random."""
+        """Returns the steps for one round of a generated test, in which these faults hit a member and it
+        recovers.
+
+        The member, the timing and other details are random.
+        """
         random = self._random
         member = random.choice(self._members)
         kinds = [known_faults()[name] for name in faults]
@@ -119,7 +127,7 @@ class Recoveries:
         return Recovery(stages, member, first, before)
 
     def by_snapshot(self, fault: str, then: str = "") -> Recovery:
-        """Returns a recovery in which a member misses the round's changes due to `fault`, then installs a
+        """Returns the test steps in which a member misses changes due to `fault`, then catches up by a
         snapshot.
 
         If `then` names a fault, that fault crashes the member afterwards.
@@ -135,7 +143,11 @@ class Recoveries:
         return Recovery([steps], member, first, [begin])
 
     def _end_and_go_on(self, kinds: Sequence[type[Fault]], member: str, end: End) -> list[Step]:
-        """Returns the steps that end the first fault, and begin and end the second if there is one."""
+        """Returns the test steps that finish a round of one or two faults, `kinds`, whose first is in force.
+
+        They are `end`, which ends the first fault, and the beginning and end of the second if there is one.
+        The second may overlap the first, and may hit another member than `member`.
+        """
         random = self._random
         if len(kinds) == 1:
             return [end]
@@ -164,7 +176,10 @@ class Recoveries:
         return _begin(kind, dict(planned.params), under_load and not self._abilities.is_compared), planned.end
 
     def _allows_changes(self, kind: type[Fault], begin: Begin) -> bool:
-        """Returns whether the round's state changes can be made while the fault is in force."""
+        """Returns whether a generated test can make its changes to the store while this fault is in force.
+
+        `begin` is the step that starts the fault.
+        """
         if kind.alone or kind.changes == USERS:  # the round switches authentication itself
             return False
         if takes_away(kind):

@@ -74,10 +74,11 @@ class Blame:
 
 @dataclass(slots=True)
 class SetAside:
-    """A symptom that is attributed to the base commit and not to the patch.
+    """A kind of failure that is attributed to the base commit, and so does not count against the patch.
 
-    `stage` and the command `repeat` belong to its first occurrence. A replay on the base showed it too in
-    `confirmed` of its `times` occurrences; the others are presumed to be the base's.
+    It occurred `times` times. For `confirmed` of those a replay on the base showed it too; the others are
+    presumed to be the base's. `stage` is the stage of testing in which it first occurred, and `repeat` the
+    command that repeats that occurrence.
     """
 
     symptom: str
@@ -134,11 +135,11 @@ class Base:
         return None
 
     async def _recheck(self, symptom: Symptom, replays: _Replays) -> Blame:
-        """Decides on a symptom that is presumed to be the base commit's, with as few replays as possible.
+        """Decides cheaply whether a patch caused a failure that its base commit is already presumed to have.
 
-        It gets one replay on the base, or none if such replays have used up their share of the time. Only if
-        that misses and the patch repeats the symptom does a full comparison follow (the module's rules 3 and
-        4).
+        The symptom gets one replay on the base, or none if such replays have used up their share of the time.
+        The presumption stands unless that replay misses the symptom and the patch repeats it. Only then does
+        a full comparison follow.
         """
         presumed = Blame(symptom, Has.SHOWS, "by rule 3")
         if self._recheck_seconds > _RECHECK_SHARE * (time.monotonic() - self._began):
@@ -158,7 +159,11 @@ class Base:
 
     @asynccontextmanager
     async def _turn(self, symptom: Symptom, replays: _Replays) -> AsyncIterator[None]:
-        """Pauses the time budget's clock, and gives one symptom at a time exclusive use of the workers."""
+        """Reserves the workers for replaying one failure on a patch and its base commit, until the block
+        ends.
+
+        The clock of the command's time budget is paused meanwhile.
+        """
         self.unsettled.append((replays.done, symptom))
         with self._clock.stopped():
             async with self._turns[replays.workers]:
@@ -166,10 +171,10 @@ class Base:
         self.unsettled.remove((replays.done, symptom))
 
     async def _settle(self, symptom: Symptom, replays: _Replays) -> Blame:
-        """Replays a symptom on the patch and on the base commit, and returns whether the base has it too.
+        """Replays a failure on the patch and on its base commit, and returns whether the base has the symptom
+        too.
 
-        The answer is unknown if the build fails or the replays cannot decide in time (the module's rules 1
-        and 2).
+        The answer is unknown if the build fails or the replays cannot decide in time.
         """
         if not self._has_a_failure:  # otherwise this is about to be cancelled
             self._say(f"replaying on the base {self.commit[:12]}: {symptom}")
@@ -246,7 +251,7 @@ class _Replays:
         return symptom.is_in(self.seen_on_base)
 
     async def repeats_on_patch(self, symptom: Symptom) -> bool:
-        """Returns whether each of the first `try_other_etcd.LEAST` replays on the patch shows the symptom."""
+        """Returns whether the patched etcd shows the failure reliably: in each of its first two replays."""
         results = self._results[self._patch]
         while _count(symptom, results) == len(results) < repeat.LEAST:
             await self._play(self._patch, 1)

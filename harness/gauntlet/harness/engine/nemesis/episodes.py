@@ -89,7 +89,10 @@ class Episodes(Nemesis):
 
     @property
     def audits_under_load(self) -> bool:
-        """Always False, because each episode runs its own audits."""
+        """Whether the members' state is examined for damage during the load, after each restart.
+
+        Always False, because each episode (a short experiment that interrupts a member) does that itself.
+        """
         return False
 
     def _is_warm(self) -> bool:
@@ -179,8 +182,10 @@ class Episodes(Nemesis):
         played.taken = not started[0].done() or started[0].result() is not False
 
     def _longest_delay(self, episode: Episode, hold: float) -> float:
-        """Returns the most seconds by which the episode's trap (a breakpoint) and actions can delay a
-        response.
+        """Returns the most seconds by which a fault experiment (episode) can delay a response.
+
+        The delay is the `hold` seconds for which its breakpoint stops a goroutine, plus the time of the
+        actions that run meanwhile. Without a breakpoint it is 0.
         """
         if not episode.trap:
             return 0.0

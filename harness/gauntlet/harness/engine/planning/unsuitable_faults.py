@@ -26,7 +26,10 @@ from gauntlet.harness.targets.machine.data_files import data_of, holds_data
 from gauntlet.harness.targets.member import metrics_if_any
 
 Lacks = Mapping[Assumption, str]
-"""Maps each assumption of faults that a store does not meet to the words after "The fault needs"."""
+"""What a store lacks that some faults assume, such as links between its members.
+
+Each unmet assumption is mapped to a description that completes the sentence "The fault needs ...".
+"""
 
 BYPASSED: Final = "members that reach each other at {cluster} or {advertised}, which these do not"
 _ASK_SECONDS: Final = 2.0
@@ -36,16 +39,18 @@ _OWN_DATA: Final = "data in the members' folders"
 def faults_in_vain(plan: Plan, lacks: Lacks) -> dict[str, str]:
     """Returns the reason, by fault name, for each fault of the plan that could not affect this store.
 
-    Only faults that the plan includes through a group are considered.
+    `lacks` has the faults' assumptions that the store does not meet. Only faults that the plan includes
+    through a group such as `all` are considered, not those that it names.
     """
     kinds = parse_faults(plan.faults or "none")
     return why_in_vain((kind for kind in kinds if kind.name() not in kinds.named), plan, lacks)
 
 
 def why_in_vain(kinds: Iterable[type[Fault]], plan: Plan, lacks: Lacks) -> dict[str, str]:
-    """Returns the reason, by fault name, for each of `kinds` that could not affect the store.
+    """Returns the reason, by fault name, for each fault in `kinds` that could not affect the store.
 
-    Such a fault assumes something in `lacks`, or sends an RPC that the plan's profile leaves out.
+    Such a fault assumes something that the store `lacks`, or sends an RPC that it does not support according
+    to the plan's profile (its list of differences from etcd).
     """
     profile, found = read_profile(plan.profile), {}
     for kind in kinds:

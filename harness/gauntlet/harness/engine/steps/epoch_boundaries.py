@@ -1,9 +1,10 @@
-"""Where one epoch of a long run ends and the next begins. Load, faults and streams go on meanwhile.
+"""Divides a long run into epochs: parts that are checked separately. Load, faults and streams go on
+meanwhile.
 
-A border is a linearizable read of the whole store. The next history begins with that read, what `Carry` has
-kept of the time before, and every line since the read was sent. The history before goes on until the calls
-that were in flight at the read have ended. So each is a stretch of the one history that can be checked alone,
-and every revision is in one of them.
+The border between two epochs is a linearizable read of the whole store. The next history begins with that
+read, the earlier lines that its checks need (kept by `Carry`), and every line since the read was sent. The
+history before goes on until the calls that were in flight at the read have ended. So each is a stretch of the
+one history that can be checked alone, and every revision is in one of them.
 
 A border waits while no member has a quorum, and for faults that the checks must see from their start.
 """
@@ -80,9 +81,9 @@ class Borders:
         return view.elapsed >= due
 
     def _faults_allow(self) -> bool:
-        """Returns whether the active faults allow the epoch to end now.
+        """Returns whether the active faults allow the current epoch (part of a long run) to end now.
 
-        The calls and logs of some faults can be checked only as a whole, within one epoch.
+        Epochs are checked separately, and the calls and logs of some faults can be checked only as a whole.
         """
         if (phase := self._schedule.phase) is None:
             return True
@@ -145,7 +146,10 @@ class Borders:
             await ended(*reads)
 
     def _knows_elections(self) -> bool:
-        """Returns whether every election is observed."""
+        """Returns whether the harness observes every Raft election in the cluster.
+
+        Elections extend leases, so only then can lease renewals be carried into the next part of a long run.
+        """
         examined = self._live.journal.members.examined
         return bool(self._live.members.term) and not (examined and examined.partly)
 
@@ -157,8 +161,10 @@ class Borders:
         return min([now, *(each["start_ns"] for each in faults if _served(each) + LINGER > now)])
 
     def _switch(self, border: Border, carried: Sequence[Line], horizon: int) -> None:
-        """Ends the current epoch and begins the next without yielding, so that no history line falls between
-        them.
+        """Ends the current epoch (separately checked part) of a long run at `border`, and begins the next.
+
+        The new history starts with the `carried` lines, and the records of faults and leaders since the time
+        `horizon` are copied too. Nothing is awaited, so no history line falls between the two epochs.
         """
         live, epochs, recorder = self._live, self._epochs, self._recorder
         now, elapsed = recorder.now(), live.journal.view.elapsed
@@ -177,8 +183,9 @@ class Borders:
         recorder.now_and_then()
 
     async def seal(self) -> None:
-        """Finalizes each ended epoch once its faults and elections have been recorded. Runs until
-        cancelled.
+        """Finalizes each ended epoch (part of a long run) and queues it for its check. Runs until cancelled.
+
+        An epoch waits until its faults and elections have been recorded.
         """
         now = asyncio.get_running_loop().time
 

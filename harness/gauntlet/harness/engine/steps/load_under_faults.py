@@ -97,7 +97,11 @@ class LoadUnderFaults:
         return self._load.goes_on
 
     def _is_ahead(self) -> bool:
-        """Returns whether the load is ahead of the checks of its epochs, or of its budget of writes."""
+        """Returns whether the clients have run ahead, and should wait.
+
+        They have if too many finished parts (epochs) of a long run are waiting to be checked, or if they are
+        using up the run's limit on written data too fast.
+        """
         claim, view = self._live.claim, self._journal.view
         if self._journal.epochs.sealed.qsize() >= BACKLOG:
             return True
@@ -138,10 +142,10 @@ class LoadUnderFaults:
                 self._live.stack.push_async_callback(self._stop_undoing, undoing)
 
     async def _stop_undoing(self, undoing: asyncio.Task[None]) -> None:
-        """Gives the task that retries failed `undo` commands a last few seconds, and records what is not
-        undone.
+        """Gives `undoing`, the task that retries failed commands for undoing faults, a last few seconds, and
+        records which faults are not undone.
 
-        The rest is left to the watchdog, and to the user, who sees it in the verdict.
+        Those are left to the clean-up watchdog, and to the user, who sees them in the verdict.
         """
         try:
             await asyncio.wait([undoing], timeout=UNDO_SECONDS)

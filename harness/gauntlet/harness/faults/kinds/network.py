@@ -102,10 +102,10 @@ class LinkFault(Fault):
         self._felt = await self._look()
 
     async def __wait_for_a_restart(self) -> None:
-        """Waits up to BASELINE seconds while all probes find their connections closed.
+        """Delays the fault, for up to BASELINE seconds, while its members seem to be restarting.
 
-        Few faults can act on a store other than etcd, so none should be wasted on members that are briefly
-        down.
+        They seem so while all probe requests find their connections closed. Few faults can act on a store
+        other than etcd, so none should be wasted on members that are briefly down.
         """
         now = asyncio.get_running_loop().time
         deadline = now() + BASELINE
@@ -122,10 +122,11 @@ class LinkFault(Fault):
         return [effect for effect in self._effects if self.__is_probed(effect[0])][:PROBED]
 
     def __is_stalled_without_a_fault(self) -> bool:
-        """Returns whether the probes before the fault failed only because the machine stalled a member.
+        """Returns whether the test requests sent before the fault failed only because the machine stalled a
+        member.
 
-        A fault in a scenario's `with` block is not retried, and cannot show its effect without a baseline
-        probe.
+        The fault cannot show its effect without an answered request to compare with, and a fault in a
+        scenario's `with` block is not retried.
         """
         if any(probe["result"] == "answered" for probe in self._before):
             return False

@@ -41,13 +41,16 @@ _LOOK_AGAIN: Final = 0.01
 
 @dataclass(frozen=True, slots=True)
 class Episode:
-    """One episode: a stimulus that makes a member run some code, and the actions that interrupt it.
+    """A short experiment: a stimulus (a workload step or a fault) makes a member run some code, and actions
+    such as a kill interrupt it.
 
-    - `at`: the role of the member that gets the stimulus. `other` is a second follower.
-    - `on`: the role of the member with the trap (a breakpoint), if that is a different member.
-    - `visit`: which pass through the trap's site triggers it.
+    - `at`: the role of the member that gets the stimulus: `leader`, `follower`, or `other`, a second
+      follower.
+    - `on`: the role of the member with the `trap` (a breakpoint in etcd's code), if that is a different
+      member.
+    - `visit`: which pass through the breakpoint triggers it.
     - `do`: the actions.
-    - `then`: a further action, between two audits.
+    - `then`: a further action, between two audits (examinations of the members for damage).
     - `load`: whether the clients keep running meanwhile.
     - `seed`: decides everything else. With 0, the episode's position in the run is used.
     """
@@ -104,7 +107,7 @@ class Episode:
 
     @property
     def target(self) -> str:
-        """The role of the member that the actions hit."""
+        """The role, such as `leader`, of the member that this experiment interrupts, as with a kill."""
         return self.on or self.at
 
     @property
@@ -166,7 +169,7 @@ class Trap(Fault):
         return True
 
     async def heal(self) -> None:
-        """Does nothing, because the episode releases the held goroutine itself."""
+        """Does nothing: the experiment (episode) that set this breakpoint releases the held goroutine."""
 
     def words(self) -> str:
         return f"{self.who} held at {self.params['site']}"

@@ -1,11 +1,12 @@
-"""Places the faults that are triggered by the service's traffic in a schedule.
+"""Adds to a fault schedule the faults that are triggered by the traffic of the user's service.
 
 Rules:
-1. A round of the short triggered faults comes first, and again between the drawn phases.
+1. A round of the short triggered faults comes first, and again between the schedule's random phases.
 2. The long outages come after each short fault has had one turn, and repeat now and then.
-3. `hold-watch` comes last. A later fault could make the service list its keys again, and so hide a gap.
-4. The faults of rules 2 and 3 are numbered last, so that the other faults have the same IDs for `--only` with
-   or without them.
+3. `hold-watch`, which delays a new watch until its keys have changed, comes last. A later fault could make
+   the service list its keys again, and so hide a gap.
+4. The long outages and `hold-watch` are numbered last, so that the other faults have the same IDs for
+   `--only` with or without them.
 """
 
 from __future__ import annotations
@@ -54,10 +55,12 @@ def with_rounds(
     capabilities: Collection[str],
     may_kill: bool = False,
 ) -> FaultPlan:
-    """Returns the plan with rounds of the traffic-triggered faults `kinds` added.
+    """Returns the schedule `drawn` with repeated rounds of `kinds` added: faults that are triggered by the
+    traffic of the user's service.
 
     The result has more faults than fit its duration, since the length of a round depends on the traffic. With
-    `may_kill`, `hold-watch` restarts a copy of the service, and so can hit its very first watch.
+    `may_kill`, the fault that delays new watches (`hold-watch`) restarts a process of the service, and so can
+    hit its very first watch.
     """
     refused = {kind.name(): why for kind in kinds if (why := kind.refusal(capabilities, members))}
     drawn = replace(drawn, refused={**drawn.refused, **refused})
@@ -73,9 +76,10 @@ def with_rounds(
         return Phase(quiet, (PlannedFault(f"f{next(numbers)}", kind, 0.0, 0.0, params),))
 
     def one_round(quiet: float) -> Iterator[Phase]:
-        """Yields the phases of one round of the short triggered faults, shuffled, after `quiet` seconds.
+        """Yields schedule phases that go once through the short faults that the service's traffic triggers.
 
-        A compaction may end a watch for good, so it comes after the other faults that hit watchers.
+        They are shuffled, and the first begins after `quiet` seconds. A compaction may end a watch for good,
+        so it comes after the other faults that hit watchers.
         """
         for turn in range(max((kind.turns for kind in short), default=0)):
             shuffled = random.sample(short, len(short))

@@ -33,7 +33,10 @@ class Session:
         self._users = {client: UnrecordedUser(client, target.user) for client in self.clients}
 
     def connect_again(self, client: EtcdClient) -> EtcdClient:
-        """Returns a further connection to that client's endpoint, with its token, for `call_at`."""
+        """Returns a further connection to `client`'s endpoint, with the same auth token.
+
+        Requests can be sent on it with `call_at`, which logs in again when necessary.
+        """
         another = self._target.connect(client.endpoint, CALL_SECONDS)
         another.token = client.token
         self._users[another] = UnrecordedUser(another, self._target.user)

@@ -246,10 +246,11 @@ def programs_of(spec: TargetSpec, options: TargetOptions) -> list[Program]:
 
 
 def installed_instead(word: str, spec: TargetSpec) -> str:
-    """Returns the program `word`, or an older patch release that is already installed in its place.
+    """Returns the etcd version `word`, or an older patch release that is already installed in its place.
 
-    The older release is used if the target names only the series, and the machine has only the release that
-    the series meant in an earlier Gauntlet. So `etcd:3.7` needs no new download after an upgrade.
+    The older release is used if the target names only the series, such as 3.7, and the machine has only the
+    release that the series meant in an earlier Gauntlet. So `etcd:3.7` needs no new download after an upgrade
+    of Gauntlet.
     """
     if word not in FORMERLY_NEWEST or word in spec.text:
         return word

@@ -31,9 +31,10 @@ class PowerFailure:
 
     @contextmanager
     def arming(self, has_ended: Callable[[], bool]) -> Iterator[None]:
-        """Adds a member to the power failure, and counts it as armed when the `with` block ends.
+        """Adds a member to a simulated power failure of several members.
 
-        `has_ended` returns whether the member's process has exited.
+        The `with` block prepares the member's kill, and the member counts as ready (armed) when the block
+        ends. `has_ended` returns whether the member's process has exited.
         """
         self._has_ended.append(has_ended)
         self._unarmed += 1
