@@ -57,9 +57,11 @@ def _all(
 def _out_of_sequence(
     operations: Sequence[Operation], model: Model[Any], intervals: Intervals
 ) -> Iterator[Core]:
-    """Yields pairs of operations whose sequence numbers are equal or contradict real time (rule 2).
+    """Yields pairs of operations that contradict the system's own numbering of writes, such as etcd's
+    revisions: both got the same number, or one got a lower number although it was called after the other had
+    returned.
 
-    It sweeps in the order of calls, and tracks the greatest sequence number that had returned by then.
+    It sweeps in the order of calls, and tracks the greatest number that had returned by then.
     """
     placed = [
         (index, place)
@@ -83,7 +85,9 @@ def _out_of_sequence(
 
 
 def _impossible_reads(groups: Groups, intervals: Intervals) -> Iterator[Core]:
-    """Yields each read that no write can explain, preceded by up to two writes of its value (rule 1)."""
+    """Yields each read that no write can explain, such as a read of a value that was written only after the
+    read had returned. Each is a tuple of operation indices: up to two writes of its value, then the read.
+    """
     initial = groups.model.initial_token()
     writers: dict[Hashable, list[int]] = {}
     for index, token in enumerate(groups.writes):
@@ -108,7 +112,11 @@ def _impossible_reads(groups: Groups, intervals: Intervals) -> Iterator[Core]:
 def _overlapping(
     zones: Sequence[tuple[float, float, Hashable]], groups: Groups, intervals: Intervals
 ) -> Iterator[Core]:
-    """Yields operations that require two different values to be current at the same moment (rule 3)."""
+    """Yields groups of operations that cannot be linearized, because they require two different values to be
+    current at the same moment.
+
+    `zones` has, as (start, end, value), the time spans in which a value must have been current.
+    """
     reaching: tuple[float, float, Hashable] | None = None
     for zone in zones:
         if reaching is not None and zone[0] < reaching[1]:
@@ -121,9 +129,11 @@ def _overlapping(
 def _inside(
     zones: Sequence[tuple[float, float, Hashable]], groups: Groups, intervals: Intervals
 ) -> Iterator[Core]:
-    """Yields each operation on one value that ran wholly while another value had to be current (rule 3).
+    """Yields groups of operations that cannot be linearized, because one of them read or wrote a value wholly
+    within a time in which another value had to be current.
 
-    The operation is yielded together with those that prove the contradiction.
+    `zones` has those times, as (start, end, value). Each group is that operation and those that prove the
+    contradiction.
     """
     starts = [zone[0] for zone in zones]
     low, high = intervals.low, intervals.high

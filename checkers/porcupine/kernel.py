@@ -105,10 +105,12 @@ class Kernel:
         verdict_only: bool = False,
         hasty: bool = False,  # an alias of verdict_only
     ) -> tuple[list[Found], list[Hashable]] | None:
-        """Searches all partitions of a history in one native call, and verifies the valid ones.
+        """Checks all partitions of a history for linearizability in one call to the Rust implementation, and
+        verifies the orders that it finds.
 
-        Returns their results and the keys of the partitions that were skipped, or None if this kernel cannot
-        check the history in that way. For `first_failure` and `verdict_only`, see `porcupine.check`.
+        Returns the partitions' results and the keys of those that were skipped, or None if this
+        implementation cannot check the history in that way. `first_failure` stops at the first partition that
+        fails. With `verdict_only`, any contradiction among a few operations is enough.
         """
         if self.native is None or type(model) not in _BUILT_IN or isinstance(model, Set):
             return None  # a set is partitioned here

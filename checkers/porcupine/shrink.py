@@ -46,7 +46,9 @@ class Shrunk:
     found: SearchResult
     checks: int
     recorded: dict[int, Operation]
-    """Maps the id() of each operation that shrinking weakened to the recorded operation that it replaces."""
+    """The original of each operation that shrinking replaced by a simpler one, such as a compare-and-swap by
+    a plain write. It is keyed by the replacement's id().
+    """
     confirmed: str = ""
     """The method that confirmed that the shrunk history fails.
 
@@ -134,11 +136,11 @@ class Shrinker:
         return self.checks_left > 0
 
     def _core(self, found: SearchResult) -> list[Operation] | None:
-        """Returns a small starting set for shrinking, from the contradiction in `found`, or None if there is
-        none.
+        """Returns a few operations from which to start shrinking a non-linearizable history, or None if the
+        failed search `found` points to none.
 
-        It has the suspects of a model's shortcut, or the operations that `porcupine.contradiction` named and
-        the writes that they may have seen.
+        They are the operations that a model's own quick check suspects, or those that directly contradict
+        each other together with the writes that they may have seen.
         """
         model = self.model.for_part(self.operations)
         if not found.contradiction:
@@ -171,10 +173,11 @@ class Shrinker:
         return weaker
 
     def _prefix(self, found: SearchResult) -> list[Operation]:
-        """Returns the shortest failing prefix of the history among those tried, or else the whole history.
+        """Shrinks a non-linearizable history by cutting off its end. Returns the shortest prefix tried that
+        still fails, or else the whole history.
 
-        Narrowing of intervals may have used later reads, so the prefix may be longer than what the search
-        examined.
+        The first try ends where the failed search `found` got stuck. A longer prefix may be needed, because
+        the search may have used later reads to narrow down when operations took effect.
         """
         if found.frontier is None or found.frontier.return_time_ns is None:
             return list(self.operations)

@@ -87,7 +87,9 @@ class Facts:
         return None in self._values(setting)
 
     def is_assumed(self, setting: str) -> bool:
-        """Returns whether the setting is only assumed for at least one member."""
+        """Returns whether, for at least one member, the value of this etcd setting is only assumed, because
+        the real one may be hidden from Gauntlet.
+        """
         return any(setting in member.assumed for member in self.members.values())
 
     def may_be_on(self, setting: str) -> bool:
@@ -122,8 +124,9 @@ class Facts:
 
 
 def add_later_settings(facts: Facts, member: str, settings: MemberFacts) -> None:
-    """Notes that a member was restarted with these settings. They get an entry of their own in `members`, so
-    that rules allow for the earlier ones too."""
+    """Notes that a member was restarted with different settings. They are added to `facts` as if for an extra
+    member, so that the checks allow for both the earlier settings and these.
+    """
     if settings != facts.members[member]:
         facts.members[f"{member}{_CHANGED}{len(facts.members)}"] = settings
 

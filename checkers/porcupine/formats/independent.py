@@ -70,7 +70,9 @@ def key_of(event: Event) -> Hashable:
 
 
 def split_keys(exchanges: Sequence[Exchange]) -> None:
-    """Moves the keys from the values to `Event.key`. Afterwards all invocations have a key, or none has."""
+    """Splits the ``[key value]`` values of a multi-key Jepsen history in place, so that each event has its
+    key in `Event.key` and only the value as its value. Afterwards all invocations have a key, or none has.
+    """
     if any(each.invocation.key is not None for each in exchanges):
         if lacking := next((each.invocation for each in exchanges if each.invocation.key is None), None):
             raise HistoryError(f":{lacking.function} has no :key, but other operations do", lacking.line)

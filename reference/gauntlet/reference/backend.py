@@ -66,7 +66,9 @@ class Backend(Protocol):
         """Returns the writes and deletes since the previous call, by bucket and key."""
 
     def follow(self, sizes: Sizes) -> None:
-        """Records the database file's sizes after the last result of `take_changes` was written to it."""
+        """Tells the in-memory backend the sizes of its database file, after the last batch of changes (from
+        `take_changes`) was written to that file.
+        """
 
     def put(self, bucket: str, key: bytes, value: bytes) -> None: ...
 

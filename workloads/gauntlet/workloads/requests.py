@@ -222,9 +222,8 @@ class Requests:
         return self.draw(kind_of(each))
 
     def _about(self, topic: str) -> Any:
-        """Returns the last call's value for `topic`, such as its key or lease.
-
-        A revision is sometimes shifted by 1.
+        """Returns the value that the previous request used for `topic`, such as "key" or "lease", so that the
+        next random request can reuse it. A revision is sometimes shifted by 1.
         """
         value = self.topics[topic]
         if topic == "revision":
@@ -234,10 +233,11 @@ class Requests:
         return value
 
     def draw(self, kind: str) -> Any:
-        """Returns a random value for a field of the given kind, such as "key" or "revision".
+        """Returns a random value for a request field of the given kind, such as "key" or "revision".
 
-        Each class of values but the first is disabled in some runs, and a rare class in most. Such values can
-        crash clusters or get every request refused, which would hide other bugs.
+        A kind has categories of values, such as existing, boundary and invalid ones. Each but the usual one
+        is disabled in some runs, and a rare one in most. Such values can crash clusters or get every request
+        refused, which would hide other bugs.
         """
         if kind not in self._classes:
             first, *others = KINDS[kind]

@@ -32,7 +32,9 @@ class Block:
 
 
 class Answered(Protocol):
-    """A call that reports whether it has been answered, so that the work queued behind it can start."""
+    """The interface of an RPC in progress whose `answered` says whether it has got its response, so that the
+    work queued behind it can start.
+    """
 
     @property
     def answered(self) -> bool: ...

@@ -94,8 +94,10 @@ class UnpermittedWatch(NamedTuple):
 
 
 class Unreplaced(NamedTuple):
-    """Tracks when a user, role or permission would have existed if granting a permission never replaced an
-    earlier one on the same key range. It is part of the evidence `Listed`.
+    """Evidence for telling why a response listed a user, role or permission that had been removed.
+
+    Granting a permission replaces an earlier one on the same key range. `fact` tracks when the listed item
+    would have existed if the server had kept the earlier one instead.
     """
 
     fact: Fact
@@ -176,7 +178,9 @@ def is_judged_here(attempt: Attempt, error: str) -> bool:
 
 
 def _judge_user(run: Run, operation: Operation, user: str, leases: _Leases, tally: Tally) -> None:
-    """Checks that a non-root user's operation was served or denied as its rights require (rules 1 to 3)."""
+    """Checks that a non-root user's operation was served only if the user may have had the permissions for
+    it, and denied only if the user may have lacked them.
+    """
     rights, attempt = rights_of(run), Attempt.of(operation)
     window = deciding_window(run, attempt)
     only_root = needs_root(rights, attempt, user, window).is_certain
@@ -237,7 +241,7 @@ def _judge_watch(run: Run, watcher: Watcher, rights: Rights, tally: Tally) -> No
 
 
 def _judge_stranger(run: Run, operation: Operation, tally: Tally) -> None:
-    """Checks that a call without a token was not served while authentication was on (rules 1 and 3).
+    """Checks that a call without a token was not served while authentication was on.
 
     This does not hold on an external cluster, where the client's TLS certificate may name a user.
     """
@@ -260,7 +264,7 @@ def _judge_stranger(run: Run, operation: Operation, tally: Tally) -> None:
 
 
 def _judge_tokens(run: Run, tally: Tally) -> None:
-    """Checks that no member accepts a token that was invalidated, or that it has rejected before (rule 6).
+    """Checks that no member accepts an auth token that was invalidated, or that it has rejected before.
 
     A rejection does not count if the member was lagging or the call's time was up: a member may then give up
     waiting for the log entry that created the token.
@@ -354,7 +358,7 @@ def _judge_login(rights: Rights, operation: Operation, tally: Tally) -> None:
 
 
 def _judge_success(run: Run, operation: Operation, tally: Tally) -> None:
-    """Checks that a successful Auth request had no reason to fail, such as a missing role (rule 3)."""
+    """Checks that a successful Auth request had no reason to fail, such as naming a missing role."""
     attempt = Attempt.of(operation)
     if is_for_no_key(attempt):
         text = f"{_words(operation)} was accepted, although there is no key in that range"
@@ -367,7 +371,9 @@ def _judge_success(run: Run, operation: Operation, tally: Tally) -> None:
 
 
 def _judge_list(run: Run, operation: Operation, call: c.Other, tally: Tally) -> None:
-    """Checks a response that lists users, roles, permissions or the auth status for correctness (rule 4)."""
+    """Checks a response that lists users, roles, permissions or the auth status: it must include everything
+    that certainly existed, and nothing that certainly did not.
+    """
     if not (found := list_in(call, cast(Fields, operation.response))):
         return
     (group, listed), rights, window = found, rights_of(run), Attempt.of(operation).window

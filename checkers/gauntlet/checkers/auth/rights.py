@@ -199,8 +199,10 @@ class Rights:
         return self.fact((_LOGINS, user), "password").was_ever_set(password[:BCRYPT_READS])
 
     def permits(self, user: str, needed: Needed | None, window: Window, *, kept: bool = False) -> Truth:
-        """Returns whether `user` had the permission `needed` during `window`. None stands for the role
-        root.
+        """Returns whether `user` had the permission `needed` during `window`: yes, no or maybe. None stands
+        for the role root.
+
+        With `kept`, it answers as if granting a permission never replaced an earlier one on the same range.
         """
         is_root = self.has_role(user, ROOT, window)
         if needed is None or is_root.is_certain:
@@ -222,7 +224,11 @@ class Rights:
         return is_root | Truth.at_most(is_covered(needed.span, possible))
 
     def possible(self, user: str, needed: Needed | None, call: int, back: int, kept: bool = False) -> bool:
-        """Returns whether the user can have had the permission at some moment from `call` to `back`."""
+        """Returns whether `user` can have had the permission `needed` at some moment between the times `call`
+        and `back` (a request and its response). None stands for the role root.
+
+        With `kept`, it answers as if granting a permission never replaced an earlier one on the same range.
+        """
         return self.permits(user, needed, Window(call, back), kept=kept).is_possible
 
 

@@ -42,7 +42,9 @@ def by_name(name: str) -> Callable[[Run | records.Run], CheckResult]:
 
 
 def judge(run: Run | records.Run, names: Iterable[str]) -> tuple[Verdict, list[CheckResult]]:
-    """Runs the named checks, and `stats`."""
+    """Runs the named checks and the statistics check `stats` on a run, in the current or the old form.
+    Returns the overall verdict and each check's result.
+    """
     return registry.judge(_current(run), names)
 
 
@@ -54,8 +56,10 @@ check_elections = by_name("election")
 
 
 def _refining(judge_all: Callable[..., CheckResult], names: Sequence[str]) -> Callable[..., CheckResult]:
-    """Wraps a check function so that its default `Tally` gives violations the codes of known bugs, as the
-    registry does.
+    """Wraps a check function so that a direct call recognizes etcd's known bugs, as a check run by name does.
+
+    If the caller passes no `tally` (the collector of violations), the wrapper supplies one for the guarantees
+    `names`, which gives a violation a more specific code if it looks like a known bug.
     """
 
     @wraps(judge_all)
@@ -71,7 +75,10 @@ judge_watchers = _refining(watch.judge_watchers, watch.GUARANTEES)
 
 
 class Bounds(evidence.Bounds):
-    """`evidence.Bounds` with the argument order of release 00ec67c, in which `drift` is fourth."""
+    """The lease check's timing tolerances, for callers written for Gauntlet's earlier release 00ec67c.
+
+    It keeps that release's argument order, in which `drift` (the allowed clock drift) is fourth.
+    """
 
     def __init__(
         self,

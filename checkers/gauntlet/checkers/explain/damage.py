@@ -160,8 +160,11 @@ def _damaged_member(
     odd: Sequence[str],
     accuser: Accuser,
 ) -> str:
-    """Returns the member whose store is damaged, judging by revisions that went backwards and by hashes
-    (rules 1 to 3 of this module). Returns "" if no rule decides.
+    """Returns the member whose data is permanently wrong, or "" if the evidence points to none.
+
+    `steps` are the pairs of responses in which the revision went backwards, and `odd` the members whose hash
+    differs from the majority's. In order of preference, it blames a member whose revision went back across
+    its own restart, one of `odd`, or one of the two members in the first pair.
     """
     if steps and _is_across_a_restart(run, steps[0]) and _lasts(run, findings, hashes, steps[0]):
         return member_of(steps[0].behind)
@@ -174,11 +177,12 @@ def _damaged_member(
 
 
 def _may_have_spread(step: _StepBack, vote: _Vote, snapshots: Callable[[str], Sequence[int]]) -> bool:
-    """Returns whether the hash majority may have got its data from the member with the higher revision in
-    `step`.
+    """Returns whether the majority in a comparison of hashes (`vote`) may be wrong, because snapshots spread
+    one member's damaged data to the others.
 
-    That is so if only the member with the lower revision is outvoted, and the majority consists of the member
-    ahead and of members that have installed a snapshot since.
+    `step` is a response from one member, followed by one with too low a revision from another. The result is
+    True if only the second member is outvoted, and the majority consists of the first and of members that
+    have installed a snapshot since. `snapshots` gives the times at which a member did so.
     """
     ahead, behind = step.members
     if vote.odd != [behind] or ahead not in vote.majority:
@@ -193,8 +197,11 @@ def _may_have_spread(step: _StepBack, vote: _Vote, snapshots: Callable[[str], Se
 def _ran_ahead(
     run: Run, findings: Sequence[Explanation], steps: Sequence[_StepBack], accuser: Accuser
 ) -> bool:
-    """Returns whether, at the first response whose revision went backwards, the member with the higher
-    revision is the damaged one, not the member behind (rule 3 of this module).
+    """Decides which of two members is damaged when their revisions disagree: returns True if the one ahead
+    created too many revisions, and False if the one behind is to blame.
+
+    `steps` are the pairs of responses in which the revision went backwards. The first pair names the two
+    members.
     """
     step = steps[0]
     ahead, behind = step.members
@@ -224,10 +231,11 @@ def _ran_ahead(
 
 
 def _witnesses(run: Run, step: _StepBack, members: Iterable[str]) -> set[str]:
-    """Returns those of `members` whose disagreement counts as evidence against the member with the higher
-    revision in `step`.
+    """Returns those of `members` whose disagreement is evidence that a suspected member's data is wrong.
 
-    A third member that was lagging at the time does not count against a member that no fault had touched.
+    `step` is a pair of responses in which the revision went backwards, and the suspect gave the first, higher
+    one. A third member that was lagging at the time may itself have received wrong data in a snapshot, so it
+    does not count against a suspect that no fault had touched.
     """
     (ahead, behind), around = step.members, environment(run)
     if around.behind(ahead, 0, step.at_ns):
@@ -247,10 +255,11 @@ def _restarted_at(run: Run, member: str, until_ns: int) -> int:
 def _first_sign(
     run: Run, findings: Sequence[Explanation], member: str, step: _StepBack, accuser: Accuser
 ) -> tuple[Explanation, int]:
-    """Returns the finding that first shows the member's damage, and its time.
+    """Returns the violation that first shows that the member's data is wrong, and its time.
 
-    That is the member's first wrong read between its restart and `step`, where a revision went backwards, or
-    else `step` itself. Reads before the restart only look wrong if the member has rewritten the past.
+    `step` is a pair of responses in which the revision went backwards. The result is the member's first wrong
+    read between its restart and that pair, or else the pair itself. Reads before the restart only look wrong
+    if the member has rewritten the past.
     """
     restarted = _restarted_at(run, member, step.at_ns)
     for finding in findings:
@@ -288,8 +297,10 @@ def _forgotten_state(
 
 
 def _is_beside_keys(finding: Explanation, step: _StepBack) -> bool:
-    """Returns whether the finding is about state other than keys: permissions, alarms, members or leases.
-    Findings about leases count only before `step`, because later ones follow from the wrong keys.
+    """Returns whether the violation is about state other than keys: permissions, alarms, members or leases.
+
+    `step` marks when a response's revision went backwards. Violations about leases count only before then,
+    because later ones follow from the wrong keys.
     """
     if finding["check"] == "lease":
         return (finding.get("at_ns") or 0) < step.at_ns
@@ -349,7 +360,9 @@ def _steps_back(run: Run) -> Iterator[_StepBack]:
 
 
 def _is_across_a_restart(run: Run, step: _StepBack) -> bool:
-    """Returns whether one member gave both responses, and was restarted between them."""
+    """Returns whether a member's revision went backwards across its own restart: it gave both responses in
+    `step`, the higher and the later, lower one, and was restarted between them.
+    """
     ahead, behind = step.members
     starts = (fault["start_ns"] for fault in restarts_of(run.faults, behind))
     return ahead == behind and any(step.ahead.call_time_ns <= start <= step.at_ns for start in starts)

@@ -96,11 +96,13 @@ class Inference:
         gaps: list[int],
         may_skip: bool,
     ) -> None:
-        """Prepares the inference. `run` carries it out.
+        """Prepares to guess which write created each revision in `gaps`, the sorted revisions that nothing
+        reports. The method `run` then fills in `store` up to revision `last`.
 
-        `glimpses` has, by revision, the pairs that watchers of only some keys received. `excused` returns
-        whether a known bug explains a difference, so that no guess has to. `gaps` must be sorted. With
-        `may_skip`, a revision that is in none of `told`, `answered` and `gaps` changed nothing.
+        By revision, `told` has the changes that watchers reported, `answered` the acknowledged writes, and
+        `glimpses` the pairs that watchers of only some keys received. `shown` says when clients saw which
+        revisions. `excused` returns whether a known bug explains a wrong response, so that no guess has to.
+        With `may_skip`, a revision that is in none of `told`, `answered` and `gaps` changed nothing.
         """
         self._model, self._excused, self._shown = model, excused, shown
         self.assumed = False  # is the store's beginning itself a guess?
@@ -251,8 +253,8 @@ class Inference:
             self._asked[at].append(operation)
 
     def _seen_in_gaps(self) -> dict[int, dict[bytes, c.KV]]:
-        """Returns, for each unexplained revision, the pairs that reads or watch events show to have been
-        modified or created at it.
+        """Returns clues to what happened at the revisions that no known write accounts for: by revision and
+        key, the key-value pairs that reads or watch events show to have been modified or created at it.
         """
         seen: dict[int, dict[bytes, c.KV]] = {gap: {} for gap in self.gaps}
         for key, those in self._observations.items():
@@ -268,8 +270,11 @@ class Inference:
         return seen
 
     def _cut(self, key: bytes) -> Iterator[Segment]:
-        """Splits a key's history at its reads into segments, each with the number of puts and deletes that
-        unexplained revisions must account for (rule 2).
+        """Works out how many puts and deletes of `key` must have happened without being reported, and when.
+
+        It splits the key's history at its reads, and yields each span of revisions with those counts. For
+        example, if two reads show versions 3 and 6, and one put is known between them, two more puts must lie
+        in that span.
         """
         since, kv = self.store.first, self.store.get(key, self.store.first)
         done = [
@@ -294,10 +299,11 @@ class Inference:
     def _written(
         self, key: bytes, since: int, kv: c.KV | None, seen: c.KV, between: Sequence[tuple[int, bool]]
     ) -> Iterator[Segment]:
-        """Yields the segments of a key's history from `kv` (None if absent) at revision `since` to the later
-        pair `seen`, with the number of writes that are unaccounted for.
+        """Works out how many unreported puts and deletes of `key` it takes to get from one read to the next.
+        Yields spans of revisions, each with those counts.
 
-        `between` lists the key's known changes in that span as (revision, whether it was a put).
+        The key was `kv` (None if absent) at revision `since`, and was later read as `seen`. `between` lists
+        its known changes in between, as (revision, whether it was a put).
         """
         mod, made = seen.mod_revision or 0, seen.create_revision
         gone = max((revision for revision, put in between if not put), default=0)
@@ -315,8 +321,8 @@ class Inference:
         yield Segment(key, begun, mod, missing, None if missing is None else 0)
 
     def _reserve(self) -> None:
-        """Assigns to each unexplained revision at which a value was seen an indeterminate write of that value
-        (rule 1).
+        """Matches indeterminate writes to revisions whose writer is unknown, by value: if a client saw that
+        such a revision wrote "x" to a key, an indeterminate write of "x" to that key is set aside for it.
 
         Of several candidates the one called last is chosen, which leaves the most options for earlier
         revisions.
@@ -344,15 +350,18 @@ class Inference:
     # ---- the guess ----
 
     def run(self) -> None:
-        """Fills the store with every revision up to `last`, backtracking where a guess contradicts a
-        response.
+        """Reconstructs the store's contents at every revision. Where a revision's writer is unknown, it
+        guesses one, and backtracks if the guess contradicts a response.
         """
         while (wrong := self._forward(self.last)) is not None:
             self._mend(wrong)
 
     def _forward(self, until: int) -> Operation | int | None:
-        """Extends the store up to revision `until` and returns None. Stops early and returns the first
-        operation whose response does not fit, or the first revision for which no writer is found.
+        """Reconstructs the store's next revisions up to `until`, guessing any unknown writers, and returns
+        None.
+
+        Stops early and returns the first operation whose response contradicts the reconstruction, or the
+        first revision for which no writer is found.
         """
         store = self.store
         while store.last < until:
@@ -471,8 +480,9 @@ class Inference:
                 yield write, changes
 
     def _needed(self, gap: int) -> Iterator[Write]:
-        """Yields the writes and lease ends that later reads require to have happened, starting with the key
-        that is read soonest after revision `gap`.
+        """Yields likely guesses for what created revision `gap`, whose writer is unknown: the indeterminate
+        writes and lease ends that later reads require to have happened. The key that is read soonest comes
+        first.
         """
         for place in range(bisect_left(self._demands, gap, key=_until), len(self._demands)):
             segment = self._demands[place]
@@ -486,8 +496,11 @@ class Inference:
                 yield self._ends[kv.lease]
 
     def _unseen(self, gap: int) -> Iterator[Write]:
-        """Yields the writes whose effect at revision `gap` no read would see: first those on keys that are
-        never read again, then those on keys that are overwritten before the next read.
+        """Yields the indeterminate writes that could have created revision `gap` without any read noticing,
+        as safe guesses for its unknown writer.
+
+        First come those on keys that are never read again, then those on keys that are overwritten before the
+        next read.
         """
         free = [(self._segment(key, gap), writes) for key, writes in self._by_key.items() if writes]
         for never_again in (True, False):
@@ -498,8 +511,12 @@ class Inference:
     # ---- other choices ----
 
     def _mend(self, wrong: Operation | int) -> None:
-        """Backtracks over earlier guesses until the response `wrong` fits, or the revision `wrong` has a
-        writer. If that fails, keeps the guesses and records `wrong` as unexplained.
+        """Revises the guesses about which indeterminate write created which revision, after they led to a
+        dead end.
+
+        `wrong` is an operation whose response contradicts the guesses, or a revision for which no writer is
+        left. If backtracking does not resolve it, the guesses are kept and `wrong` is recorded as
+        unexplained.
         """
         if isinstance(wrong, int):
             until, keys = wrong, self.keys
@@ -527,10 +544,12 @@ class Inference:
             self._left.add(id(wrong))
 
     def _tried_others(self, until: int, keys: frozenset[bytes]) -> bool | None:
-        """Tries other guesses that affect `keys` until the store reaches revision `until` without a
-        contradiction.
+        """Tries other guesses about which indeterminate write created which revision, until the store can be
+        reconstructed up to revision `until` without contradicting a response. It starts with guesses that
+        affect `keys`.
 
-        Returns True on success, False if all alternatives failed, and None if the budget ran out first.
+        Returns True on success, False if all alternatives failed, and None if the search budget ran out
+        first.
         """
         for _ in range(TRIES):
             if self._steps < 0:
@@ -544,8 +563,10 @@ class Inference:
         return None
 
     def _another(self, keys: frozenset[bytes]) -> bool:
-        """Backtracks to the latest guess with an untried alternative that affects one of `keys`, and
-        schedules that alternative. Returns False if there is none.
+        """Takes one backtracking step in the search for which indeterminate write created which revision.
+
+        It undoes guesses back to the latest with an untried alternative that affects one of `keys`, and
+        queues that alternative to be tried next. Returns False if there is none.
         """
         while self._choices:
             choice = self._undo()
@@ -668,7 +689,10 @@ def _unsure(
     overlooked: Callable[[Operation], bool],
 ) -> Iterator[Write]:
     """Yields the writes that may have taken effect but whose revision no response establishes, in the order
-    of their calls.
+    of their calls, each with the keys and revisions that it may have written.
+
+    `names` are the known keys, and `shown` says when clients saw which revisions. `overlooked` returns
+    whether a known bug lets the store accept a txn that it should reject.
     """
     for operation in calls:
         call: Any = operation.call

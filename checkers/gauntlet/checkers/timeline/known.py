@@ -178,10 +178,12 @@ class Known:
     def _jump(
         self, operations: Sequence[Operation], unexplained: Iterable[tuple[int, int]], most: int
     ) -> tuple[int, int] | None:
-        """Returns the first two known revisions with more revisions between them than clients can have
-        written, or None.
+        """Finds an impossible leap in the store's revision. Returns the first two known revisions with more
+        revisions between them than clients can have written, or None.
 
-        Reconstruction stops there, because inference takes time and memory for every revision.
+        `unexplained` are the candidate (low, high) pairs, and `most` is the largest distance that the
+        history's own calls can explain. Reconstructing the store stops at such a leap, because it takes time
+        and memory for every revision.
         """
         for low, high in unexplained:
             if high - low > most and (
@@ -259,11 +261,12 @@ def _deleted(response: c.Answer) -> int:
 
 
 def _campaigns(operations: Sequence[Operation], unseen: Container[int], shown: Shown) -> dict[int, Operation]:
-    """Returns, by revision, an equivalent put for each election campaign whose response shows that it created
-    its key at one of the `unseen` revisions.
+    """Explains revisions by election Campaign calls, which put a key internally. Returns that put by
+    revision, for each of the revisions `unseen` (which nothing else reports) that a Campaign's response shows
+    it created.
 
     A campaign is skipped if another call with the same name and lease may have created the key with a
-    different value.
+    different value. `shown` says when clients saw which revisions.
     """
     contenders: dict[tuple[bytes, int], list[Operation]] = {}
     for operation in operations:
@@ -284,8 +287,10 @@ def _campaigns(operations: Sequence[Operation], unseen: Container[int], shown: S
 
 
 def _proclamations(operations: Sequence[Operation], unseen: Container[int]) -> dict[int, Operation]:
-    """Returns, by revision, an equivalent put for each Proclaim call that created one of the `unseen`
-    revisions. A Proclaim response carries the header of the txn behind it.
+    """Explains revisions by election Proclaim calls, which put a key internally. Returns that put by
+    revision, for each of the revisions `unseen` (which nothing else reports) that a Proclaim created.
+
+    A Proclaim response carries the header of the txn behind it.
     """
     found: dict[int, Operation] = {}
     for operation in operations:

@@ -51,8 +51,9 @@ class Lists(Analysis):
         return value[-1] if isinstance(value, tuple) and value else None
 
     def _collect(self, txn: Txn) -> None:
-        """Records what the transaction read of other transactions' appends, and reports reads that contradict
-        its own earlier reads and appends (rule 4).
+        """Records what the transaction read of other transactions' list appends, and reports reads that
+        contradict its own earlier reads and appends. For example, after it appends 5, its read of that list
+        must end with 5.
         """
         own: dict[Key, List] = {}
         seen: dict[Key, List] = {}
@@ -103,8 +104,10 @@ class Lists(Analysis):
         self.findings.kept.setdefault(INTERNAL, []).append(Anomaly(INTERNAL, text, [txn]))
 
     def _sort(self, key: Key, reads: Sequence[Read]) -> None:
-        """Derives the order of one key's elements from its longest read, reports reads that conflict with
-        that order, and notes the appends that no read shows (rules 2 and 3).
+        """Derives the order in which elements were appended to the list at `key` from its longest read.
+
+        Reports the reads that are not a prefix of that one, and notes the appends that no read shows, which
+        must have come later.
         """
         sure = True
         usable = reads
@@ -227,11 +230,12 @@ class Lists(Analysis):
             self._read_edges(graph, key, order, following, after_all)
 
     def _after_all(self, graph: Graph, key: Key, last: Txn | None) -> int | None:
-        """Adds an auxiliary node that precedes the key's appends that no read shows, and orders the last
-        visible writer before it (rule 3).
+        """Records in the dependency graph that appends to `key` which no read shows came after all visible
+        ones.
 
-        Returns the node, for the edges from readers of the longest list, or None if there are no such
-        appends.
+        It adds a helper node after `last`, the last visible writer, and before the transactions of those
+        appends. Returns the node, so that readers of the longest list can be ordered before it too, or None
+        if there are no such appends.
         """
         unseen = self.unobserved.get(key)
         if unseen is None:

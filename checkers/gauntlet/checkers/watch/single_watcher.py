@@ -161,8 +161,12 @@ class SingleWatcher:
         self._fail("filter", Code.UNWANTED_EVENT, text, (delivery, event))
 
     def _out_of_place(self, delivery: Delivery, place: int, marked: int, here: int) -> None:
-        """Reports which guarantee is violated by an event that is not newer than everything received
-        before.
+        """Reports a watch event that is not newer than all before it, under the guarantee that it violates:
+        as a duplicate, after a progress notification, before the start revision, split from its revision, or
+        out of order.
+
+        The event is `delivery.events[place]`. `marked` is the revision of the last progress notification, and
+        `here` the newest revision that this delivery has brought so far, or 0.
         """
         event = delivery.events[place]
         revision = event.mod_revision

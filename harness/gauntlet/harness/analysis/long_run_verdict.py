@@ -50,7 +50,10 @@ from porcupine.search import Verdict
 
 
 class Checked(NamedTuple):
-    """A checked epoch of a long run. `whole` means that it ran to its end and its files lack no lines."""
+    """The plan, check results and faults of one epoch, a time slice of a long run that is checked by itself.
+
+    `whole` means that the epoch ran to its end and its files lack no lines.
+    """
 
     plan: Mapping[str, Any]
     results: Results
@@ -158,8 +161,10 @@ def _properties(
 
 
 def _weakened(epochs: Sequence[Results]) -> list[WeakenedRule]:
-    """Returns each rule that was checked less strictly in some epoch, once. A rule is marked `mattered` if it
-    mattered in any epoch.
+    """Returns, once each, the rules that were checked less strictly in some epoch (time slice) of a long run,
+    because a member's setting was unknown.
+
+    A rule is marked `mattered` if, in any epoch, it had a response to decide on.
     """
     rules: dict[str, WeakenedRule] = {}
     for epoch in epochs:
@@ -178,7 +183,10 @@ def _saw_nothing(check: CheckResult) -> bool:
 
 
 def _settled(epochs: Sequence[Results]) -> set[str]:
-    """Returns the names of the checks that passed in some epoch, or that a valid epoch did not need."""
+    """Returns the names of the checks that passed in some epoch (time slice) of a long run, or that a valid
+    epoch did not need. That such a check had nothing to judge in another epoch does not make the run
+    inconclusive.
+    """
     return {
         check.name
         for epoch in epochs
@@ -228,11 +236,11 @@ def _summary(number: int, epoch: Checked, counts: bool) -> EpochSummary:
 
 
 def _parts(epochs: Sequence[Parts], faults: Sequence[FaultRecord]) -> Parts | None:
-    """Combines the epochs' verdicts on the store, the application and the command. Returns None without
-    epochs.
+    """Combines the three verdicts of each epoch (time slice of a long run) into three for the run: on the
+    store, on the user's application's use of it, and on its command's exit. Returns None without epochs.
 
-    For the store and the application, the first of the worst verdicts is used. The command's verdict comes
-    from the last epoch, in which the command exits.
+    For the first two, the first of the worst verdicts is used. The third comes from the last epoch, in which
+    the command exits.
     """
 
     def gravest(parts: Sequence[Part]) -> Part:
@@ -253,8 +261,11 @@ def _parts(epochs: Sequence[Parts], faults: Sequence[FaultRecord]) -> Parts | No
 
 
 def _checks(epochs: Sequence[tuple[int, Results]], settled: Container[str]) -> list[CheckResult]:
-    """Returns the combined result of each check over all epochs, in the order of the last epoch, which has
-    all the checks.
+    """Returns each check's combined result over all epochs (time slices) of a long run, in the order of the
+    last epoch, which has all the checks.
+
+    `settled` names the checks that passed, or were not needed, in some epoch. Their verdicts ignore the
+    epochs in which they had nothing to judge.
     """
     by_name: dict[str, list[tuple[int, CheckResult]]] = {each.name: [] for each in epochs[-1][1].checks}
     for number, epoch in epochs:
@@ -264,8 +275,11 @@ def _checks(epochs: Sequence[tuple[int, Results]], settled: Container[str]) -> l
 
 
 def _check(results: Sequence[tuple[int, CheckResult]], settled: bool) -> CheckResult:
-    """Combines one check's results from several epochs: the worst verdict, with the details of all added
-    up.
+    """Combines one check's results from the numbered epochs (time slices) of a long run: the worst verdict,
+    with the details of all added up.
+
+    `settled` means that the check passed, or was not needed, in some epoch. Epochs in which it had nothing to
+    judge then do not affect the verdict.
     """
     counting = [each for each in results if not (settled and _saw_nothing(each[1]))] or results
     verdict = worst(check.verdict for _, check in counting)

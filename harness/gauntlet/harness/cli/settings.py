@@ -89,10 +89,11 @@ def typed(values: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def resolve_command(given: Mapping[str, Any], other_targets: Sequence[str] = ()) -> Resolved:
-    """Merges the values from the command line with the project's settings.
+    """Merges the values `given` on the command line with the project's settings.
 
-    `other_targets` are targets that the command line names besides the main one. A permission on the command
-    line applies to the external clusters named there, or to the project's store if none is named.
+    `other_targets` are targets that the command line names besides the main one. An option that permits more
+    on an external cluster, such as --disposable, applies to the external clusters that the command line
+    names, or to the project's configured store if it names none.
     """
     meta = click.get_current_context().meta
     named = (given["target"], *other_targets) if "target" in given else other_targets

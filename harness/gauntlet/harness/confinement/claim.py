@@ -192,10 +192,11 @@ class Claim:
 async def claim_cluster(
     target: Target, terms: Terms, load: str, say: Callable[[str], None]
 ) -> AsyncIterator[Claim | None]:
-    """Announces the load on an external cluster, and holds a key prefix there unless it is disposable.
+    """Tells the user what load an external cluster will get, and reserves a key prefix there for the run,
+    unless the user has declared the cluster's data disposable.
 
-    Yields the `Claim`, or None if the run is not confined. The prefix of `terms` comes from `new_run_prefix`.
-    `load` describes the load and its rate.
+    Yields the reservation, or None if the run is not limited to a prefix. `terms` has the prefix, which comes
+    from `new_run_prefix`, and the write budget. `load` describes the load and its rate.
     """
     if terms.confine(target.name):
         async with Claim(
@@ -211,7 +212,11 @@ async def claim_cluster(
 def claimed(
     plan: Plan, target: Target, say: Callable[[str], None]
 ) -> AbstractAsyncContextManager[Claim | None]:
-    """Returns the `claim_cluster` context for a run, with the load described from the run's plan."""
+    """Returns a context manager that announces the planned load through `say` and reserves a key prefix for
+    the run, if the target is an external cluster that must be kept intact.
+
+    It yields that reservation, or None if the run needs none. See `claim_cluster`.
+    """
     load = f"{plan.clients} clients run {plan.workload} for {plan.duration:g} s"
     load += f", at up to {plan.rate:g} steps a second"
     if plan.scripted:

@@ -43,7 +43,9 @@ class Marker:
         return bool((await _read(self.session, self.prefix)).key)
 
     async def restore(self) -> bool:
-        """Writes the marker key unless it has the right value already. Returns whether the key existed."""
+        """Rewrites the key that marks this run's prefix as in use, if it is missing or was changed. This
+        shows a cleanup that the run is alive. Returns whether the key existed.
+        """
         found = await _read(self.session, self.prefix)
         if found.value != self._value:
             await self._replace(found, self._value)
@@ -82,9 +84,10 @@ class Marker:
 
 
 async def markers(session: Session, prefix: str) -> AsyncIterator[Marker]:
-    """Yields the markers of all runs below `prefix`, or of the one run whose own prefix it is.
+    """Finds the runs that have used an external cluster, and yields the key with which each marked its prefix
+    as in use: of all runs below `prefix`, or of the one run whose own prefix it is.
 
-    Raises TargetError for a marker in a newer format.
+    Raises TargetError for a marker key in a newer format.
     """
     chosen = chosen_prefix(prefix)
     async for run in _keys_of_runs(session, prefix):
@@ -96,7 +99,9 @@ async def markers(session: Session, prefix: str) -> AsyncIterator[Marker]:
 
 
 async def unmarked_runs(session: Session, prefix: str) -> list[str]:
-    """Returns the prefixes of runs that have keys but no marker, so that no cleanup finds them."""
+    """Returns the prefixes of runs that have left keys below `prefix`, but not the marker key by which
+    `gauntlet cleanup` would find them.
+    """
     chosen = chosen_prefix(prefix)
     keys = {key async for key in _keys_of_runs(session, prefix)}
     runs = {f"{chosen}/{key.removeprefix(f'{chosen}/').partition('/')[0]}" for key in keys}

@@ -74,12 +74,17 @@ class Observer:
         print(message, file=sys.stderr, flush=True)
 
     def unmet_need(self, sentence: str, of_the_user: bool) -> None:
-        """Reports, before the load, that a workload or a fault does not get something that it declared."""
+        """Reports, before the load, that the cluster lacks something that a workload or a fault declared it
+        needs.
+
+        `sentence` is the message. `of_the_user` is True if that workload or fault is a user's, not a built-in
+        one.
+        """
         self.say(sentence)
 
     def standing(self, variables: Mapping[str, str]) -> None:
-        """Is called when a standing cluster is ready for clients, with etcdctl's environment variables for
-        it.
+        """Is called when a cluster that `gauntlet up` keeps running is ready for the user's own clients.
+        `variables` are the environment variables with which etcdctl reaches it.
         """
 
     def say(self, message: str) -> None:

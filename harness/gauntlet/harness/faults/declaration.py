@@ -42,13 +42,17 @@ class Assumption(Enum):
 @dataclass(frozen=True, slots=True)
 class Declaration:
     links: Collection[str] = ()
-    """The kinds of links that the fault breaks, beyond those that its `needs` implies."""
+    """The kinds of network connections that the fault breaks, such as those between peers. Kinds that follow
+    from the capabilities that it requires of the target (`Fault.needs`) need not be listed.
+    """
     short_log: bool = False
     """Whether members have to keep a short log, so that they write and send snapshots."""
     few_files: bool = False
     """Whether members have to start with a low limit of open files."""
     copy_links: bool = False
-    """Whether each process (copy) of the application under test needs links of its own."""
+    """Whether each process (copy) of the application under test needs its own network paths to the members,
+    so that the fault can cut off one process alone.
+    """
     names_a_copy: bool = False
     """Whether the fault's parameter `copy` names a process of the application under test."""
     triggered: bool = False
@@ -76,10 +80,12 @@ class Declaration:
     See faults/planning/sharp_phases.py.
     """
     when_idle: Mapping[str, Any] = field(default_factory=dict)
-    """Fault parameters that replace the randomly chosen ones while no client writes."""
+    """Values that replace the fault's randomly chosen parameters while no client writes. For example, a power
+    loss then comes at once instead of waiting for a sync.
+    """
     in_a_block: Mapping[str, Any] = field(default_factory=dict)
-    """Fault parameters that replace, in a scenario, the random ones that would decide which members are
-    down.
+    """Fixed values for those of the fault's random parameters that would decide which members are down, such
+    as `{"rolling": False}` for a restart. They apply when a scripted test injects the fault.
     """
     exists_for: tuple[str, str] | None = None
     """The check and the guarantee that the fault exists to test.
@@ -89,7 +95,9 @@ class Declaration:
     sends: Collection[str] = ()
     """The RPCs with which the fault changes the cluster. Those that only read are left out."""
     can_do_without: Collection[str] = ()
-    """The RPCs in `sends` that the fault replaces or omits if the store's profile leaves them out."""
+    """Those of the fault's RPCs that are optional: on a store that is declared not to serve them, the fault
+    replaces or omits them.
+    """
     assumes: Collection[Assumption] = ()
     """What a store must have in common with etcd for the fault to act. Otherwise fault groups leave it
     out.

@@ -69,9 +69,10 @@ def write_report(finding: Finding, folder: Path) -> None:
 
 
 def _circumstances(run: RunDirectory, finding: Finding, diagnosis: Diagnosis) -> list[str]:
-    """Returns the report's lines on the faults or traps that led up to the finding.
+    """Returns a bug report's lines on what led up to the failure: injected faults, or breakpoints that paused
+    etcd's code.
 
-    There are none for a long run, a run of the user's service, or a finding that requests alone show, which
+    There are none for a soak run, a run of the user's service, or a failure that requests alone show, which
     gets a script instead.
     """
     plan = finding.example.plan
@@ -94,11 +95,11 @@ def _hints(run: RunDirectory, finding: Finding) -> Iterator[str]:
 
 
 def _explanation(directory: RunDirectory, finding: Finding) -> tuple[Explanation, Diagnosis]:
-    """Returns the finding's explanation and diagnosis from its example run, and rewrites the run's
-    results.json.
+    """Returns the explanation and diagnosis for the bug report of `finding`, a failure that a search over
+    many runs has found. They come from the run in `directory`, which shows the failure.
 
-    That file becomes what `gauntlet recheck` would write, except that this finding comes first if it fails
-    the run and the run's diagnosis is about something else.
+    It also rewrites that run's results.json as `gauntlet recheck` would, except that this finding comes first
+    if it fails the run and the run's diagnosis is about something else.
     """
     results, symptom = directory.read_results(), finding.sign
     found = results[FINDINGS] if FINDINGS in results else _told(directory)
@@ -118,9 +119,10 @@ def _explanation(directory: RunDirectory, finding: Finding) -> tuple[Explanation
 
 
 def _told(directory: RunDirectory) -> dict[str, Explanation]:
-    """Returns an explanation for each symptom of the run, by `Symptom.bare`.
+    """Checks a saved run, and returns an explanation for each kind of violation in it. The keys are the kinds
+    as text, without the type of request (`Symptom.bare`).
 
-    Of several for one symptom it takes the one with the most operations, since a single operation is weak
+    Of several for one kind it takes the one with the most operations, since a single operation is weak
     evidence.
     """
     found: dict[str, Explanation] = {}

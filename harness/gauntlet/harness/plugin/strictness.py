@@ -29,10 +29,11 @@ from gauntlet.harness.settings.pytest_options import expected_verdicts
 def after_call(
     item: pytest.Item, entries: Sequence[Entry], crash: str, unused: Sequence[str], gaps: Sequence[str]
 ) -> None:
-    """Fails the test, or warns, if something was wrong although the test's own code has passed.
+    """Fails a pytest test, or warns, if something was wrong although the test's own code has passed.
 
-    `entries` are the test's verdicts that are not valid. `gaps` has a message for each run with a watch gap
-    that could not be judged.
+    `entries` are the test's invalid or unknown verdicts. The others are messages: `crash` about a member that
+    crashed, `unused` about what the test asked for to no effect, and `gaps` about each run with missing watch
+    events that could not be judged.
     """
     expected, is_strict_project = expected_verdicts(item), is_strict(item.config)
     is_exact = is_strict_project or bool(expected)
@@ -66,9 +67,11 @@ def _fail_for(entry: Entry) -> None:
 def after_teardown(
     item: pytest.Item, entries: Sequence[Entry], replaced: list[str], has_failed: bool, is_xfailed: bool
 ) -> None:
-    """Fails the test, or warns, for the undeclared verdicts other than valid that remain after its teardown.
+    """Keeps a pytest test from passing silently with an invalid or unknown verdict: after its teardown, fails
+    it or warns for each such verdict in `entries` that it has not declared as expected.
 
-    `replaced` has such verdicts from the test's earlier attempts, and is extended with those of this attempt.
+    `replaced` has such verdicts from earlier attempts of a test that is rerun, and is extended with those of
+    this attempt.
     """
     entries = _undeclared(item, entries)
     hidden = [f"{entry.summary}: the test never read this verdict" for entry in entries if not entry.seen]

@@ -177,7 +177,9 @@ class RunFiles:
 
     @property
     def disturbances(self) -> list[FaultRecord]:
-        """The faults and the sharp phases, in the order in which they began."""
+        """All that was done to disturb the cluster, in the order in which it began: the faults, and the
+        moments in which one member was slightly slowed to expose races (sharp phases).
+        """
         return sorted([*self.faults, *self.sharp_phases], key=lambda record: record.start_ns)
 
     @property
@@ -216,8 +218,9 @@ def load_run(path: Path, history: Log | None = None) -> RunFiles:
 def points(run: RunFiles, marked: Iterable[int], share: int = 1) -> Record:
     """Returns the points of the latency scatter plot, in columns. Operations without a duration are left out.
 
-    Times are microseconds. The first column and the IDs are stored as differences. `share` divides the usual
-    number of points. `cells` counts the ok operations in a grid if not all of them are points.
+    `marked` are the IDs of operations that must be drawn. `share` divides the usual number of points. In the
+    result, times are microseconds, and call times and IDs are stored as differences from the previous point.
+    Its entry `cells` counts the ok operations in a grid if not all of them are points.
     """
     log = run.history
     kept, whole = _sample(log, set(log.indices(marked)), share)
@@ -264,8 +267,10 @@ def _error_text(error: object) -> str:
 
 
 def _sample(log: Log, marked: set[int], share: int) -> tuple[list[int], bool]:
-    """Chooses the operations to draw as points. Returns their indices, and whether all ok operations are
-    among them.
+    """Chooses the operations to draw in the latency scatter plot. Returns their indices, and whether all ok
+    operations are among them.
+
+    `marked` are the indices of operations that must be drawn. `share` divides the usual number of points.
     """
     ok = [index for index, outcome in enumerate(log.outcome) if outcome == 0 and log.has_duration(index)]
     other = [index for index, outcome in enumerate(log.outcome) if outcome != 0 and log.has_duration(index)]

@@ -107,7 +107,10 @@ async def _find_program(target: Target, version: object) -> None:
 
 
 async def _start(session: Session, member: Member, is_changed: bool) -> None:
-    """Starts the member and waits until it serves. The wait is brief if faults may keep it from serving."""
+    """Starts the member and waits until it serves. The wait is brief if faults may keep it from serving.
+
+    `is_changed` means that it has other flags or another version than before, and so may refuse to start.
+    """
     process, blocks = member.process, session.blocks
     logged = len(log_of(session.target, member) or "")
     with ExitStack() as stack:

@@ -78,10 +78,10 @@ class Profile(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         return APIS[self.api].workload
 
     def leaves_out(self, rpc: str) -> bool:
-        """Returns whether Gauntlet's own requests must avoid this RPC, which the store lacks or its API
-        omits.
+        """Returns whether Gauntlet's own requests must avoid this RPC, because the store does not serve it,
+        or it is outside the store's subset of etcd's API, such as the part that Kubernetes uses.
 
-        A workload may still send the RPC, unless it is in `lacks`.
+        A workload may still send the RPC in the second case, but not in the first.
         """
         return rpc in self.lacks or rpc in APIS[self.api].unused
 

@@ -140,7 +140,7 @@ class TargetSpec:
 
     @property
     def simulated_etcd(self) -> bool:
-        """Whether the target is `simulated:etcd:...`."""
+        """Whether the target runs etcd itself in the simulator (`simulated:etcd:...`)."""
         return self.simulated and bool(self.argument)
 
     @property

@@ -87,7 +87,8 @@ def target_options(options: Options, needs: Needs = _NO_NEEDS, directory: Path =
 def attach(target: str, terms: Terms, **manner: Any) -> EndpointsTarget:
     """Returns a target for an external cluster, at its members' own addresses and without proxies.
 
-    No request is sent. `manner` overrides fields of `TargetOptions`, as in `provide`.
+    No request is sent. `terms` has the credentials and the key prefix to use. `manner` overrides fields of
+    `TargetOptions`, such as the callback for messages.
     """
     members = TargetSpec.parse(target).members
     cluster = provide(Options(members, credentials=terms.credentials, prefix=terms.prefix), **manner)
@@ -149,10 +150,12 @@ def _by_member(settings: Sequence[str], nodes: int) -> dict[str, tuple[str, ...]
 
 
 def _needed_flags(options: Options, needs: Needs, directory: Path) -> list[str]:
-    """Returns the needed flags that the members can be given.
+    """Returns the etcd flags that the run's faults and workloads need, without those that would clash with
+    the user's own settings.
 
-    The user's flags follow these, and so win. A setting in the user's command or config file would lose, and
-    etcd refuses a flag beside its variable or its experimental name, so those flags are left out.
+    The user's flags come later on the command line, and so win. But a needed flag would override the user's
+    command or config file, and etcd refuses a flag beside its environment variable or its experimental name,
+    so such flags are left out.
     """
     spec = TargetSpec.parse(options.target)
     if not spec.features.takes_flags:

@@ -17,9 +17,13 @@ class TargetState:
     ports: PortPool | None = None
     """The ports that `Target.free_address` has reserved."""
     examination: Examination | None = None
-    """The latest examination, if this is an external cluster."""
+    """The result of the latest inspection of an external cluster's connections, members and alarms, which
+    precedes any load. None for other clusters.
+    """
     examination_is_used: bool = False
-    """Whether a run has begun with that examination, so that the next run needs a new one."""
+    """Whether a run has already begun on the latest inspection of the external cluster (its connections,
+    members and alarms), so that the next run must inspect it again.
+    """
     departed: frozenset[str] = frozenset()
     """The names of the endpoints whose members the cluster's owner has removed."""
     election_timeout: float | None = None

@@ -98,9 +98,10 @@ class Runner:
                 wait([result])
 
     async def _cancellable(self, work: Coroutine[Any, Any, T]) -> T:
-        """Awaits `work`, and cancels it if the job's caller stops waiting or a signal handler raises.
+        """Awaits `work`, and cancels it if a signal handler raises, or if the thread that submitted the
+        current job (a function that runs coroutines on this loop) stops waiting for it.
 
-        An abandoned job has only its first coroutine cancelled, because later ones clean up.
+        Only the first coroutine of such an abandoned job is cancelled, because later ones clean up.
         """
         loop = self._loop = asyncio.get_running_loop()
         abandoned, self._abandoned = self._abandoned, None

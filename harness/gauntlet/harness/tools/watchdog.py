@@ -124,7 +124,9 @@ def guard_undo(
 
 
 def retry_pauses() -> Iterator[float]:
-    """Yields the seconds between the tries of an `undo`. They grow, to spare a host that refuses logins."""
+    """Yields the seconds to wait between tries of a user's shell command that undoes a fault. They grow, to
+    spare a host that refuses logins.
+    """
     yield from (0.2, 0.5, 1.0, 2.0)
     while True:
         yield 3.0
@@ -152,7 +154,8 @@ def signal_group(group: int, number: int) -> bool:
 
 
 def _try(undo: _Undo) -> None:
-    """Runs an `undo` command once, and deletes its note if it succeeds.
+    """Runs a user's shell command that undoes a fault, once. If it succeeds, deletes the file that notes the
+    command as still due.
 
     Its output is discarded, because only the harness knew which credentials to redact from it.
     """

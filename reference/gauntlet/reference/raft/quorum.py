@@ -55,7 +55,10 @@ class Majority:
     __repr__ = __str__
 
     def committed_index(self, acked: Mapping[int, int]) -> int:
-        """The highest index that a majority has acknowledged (rule 2)."""
+        """Returns the highest log index that a majority of the voters has acknowledged.
+
+        `acked` maps each voter's ID to its index. A missing voter counts as 0.
+        """
         ids = self.ids
         if not ids:
             return INFINITE_INDEX

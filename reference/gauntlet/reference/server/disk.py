@@ -304,9 +304,11 @@ class FileDisk:
         return sorted(filter(snapfile.parse_snapshot_name, names), reverse=True)
 
     def _replay(self, replay: wal.Replay, position: int, format_1: bool) -> wal.SegmentReader:
-        """Feeds `replay` the records of the segments from `position` on.
+        """Reads the WAL's segment files from the one at index `position` on, and feeds their records to
+        `replay`. Returns the last segment's reader, at the log's end.
 
-        Returns the reader, at the log's end.
+        `format_1` means that the log has the old storage format, in which a last segment without its
+        preallocated zeros counts as a torn write instead of corruption.
         """
         crc = 0
         segments = self._segments[position:]

@@ -1,5 +1,5 @@
-"""Maps check names to their implementations where histories of format 1 need different ones. Of these names,
-only `etcd` is listed in the help.
+"""Maps check names to their implementations, for histories saved in Gauntlet's old file format (format 1)
+where those need different ones. Of these names, only `etcd` is listed in the help.
 """
 
 from __future__ import annotations
@@ -44,8 +44,10 @@ def as_registers(run: Run) -> Run | None:
 
 
 def check_registers(name: str, run: Run, _tally: Tally) -> CheckResult:
-    """Runs the check `name` from `REGISTER_CHECKS`. A history with calls other than register operations gets
-    the `etcd` check instead, which implies both register checks.
+    """Runs the register check `name` ("linearizable" or "revisions") on a history in the old file format.
+
+    A history with calls other than register operations gets the whole-store check `etcd` instead, which
+    implies both register checks.
     """
     registers = as_registers(run)
     return replace(check_store(run), name=name) if registers is None else REGISTER_CHECKS[name](registers)

@@ -117,18 +117,20 @@ def init(repository: Path, given: str | None, ci: str | None, source: str | None
 
 
 def _strictness(config: Config, repository: Path) -> str:
-    """Returns the name of the strictness setting that `gauntlet init` turns on.
+    """Returns the name of the setting that `gauntlet init` turns on so that tests cannot pass despite a bad
+    verdict.
 
-    An existing suite gets the milder FAIL_UNSEEN, because `strict-tests` could fail tests that were written
-    for an earlier release.
+    That is `strict-tests`, but an existing suite gets the milder `fail-unseen`, which fails only for verdicts
+    that a test never saw. The strict one could fail tests that were written for an earlier release.
     """
     has_a_suite = FAIL_UNSEEN in config.values or any((repository / SUITE).glob("*.py"))
     return FAIL_UNSEEN if has_a_suite and STRICT_TESTS not in config.values else STRICT_TESTS
 
 
 def _other_targets(config: Config, repository: Path, target: str) -> list[str]:
-    """Returns a warning for each more specific setting that names a target, but that the CI job won't
-    read.
+    """Returns a warning for each setting in the repository, such as pytest's `gauntlet_target`, that also
+    names a store to test but that the generated CI job will not read. `target` is the store that the job
+    tests.
     """
     others = [setting for setting in unread_pytest_targets(repository) if setting.value != target]
     if STORE not in config.values:

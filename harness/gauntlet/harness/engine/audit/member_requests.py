@@ -36,10 +36,11 @@ REVOKED_LEASES: Final = 16
 
 
 class Steps:
-    """Produces the audit's steps: the requests that read and use each member's state.
+    """Produces the requests of the audit, which reads and uses each member's state to expose damage that the
+    workload would not touch.
 
     `scope` is the range of keys that the run may touch. `reveal` returns the real password for its
-    placeholder in the history, as in `Guest`.
+    placeholder in the history.
     """
 
     def __init__(
@@ -72,7 +73,8 @@ class Steps:
         return _step(services, "read of all keys", self._read_keys)
 
     def revocations(self, services: Services) -> Iterator[Service]:
-        """Yields a step that revokes each lease which built-in workloads have left.
+        """Yields a test request for each lease that built-in workloads have left behind, which revokes the
+        lease.
 
         It yields none if the run has a user's code, which may still need its leases.
         """
@@ -115,8 +117,9 @@ class Steps:
             yield self._optional(services, "hash at the last compaction", self._hash_the_edge, SCAN_SECONDS)
 
     def repeats(self, services: Services) -> Iterator[Service]:
-        """Yields steps that retry each RPC whose latest call at a member failed, unless other steps use that
-        RPC.
+        """Yields test requests that show whether a member has recovered: one for each RPC whose latest call
+        at that member failed, unless other requests of the audit (the inspection of each member's state) use
+        that RPC.
         """
         for member in services.at if self._is_whole else ():
             failing = list(self._observed.failing[member])
@@ -136,8 +139,9 @@ class Steps:
     def _optional(
         self, services: Services, name: str, ask: Callable[[Client], Awaitable[None]], takes: float = 0.0
     ) -> Service:
-        """Returns an audit step that is skipped if the release lacks its RPC or an external cluster denies
-        it.
+        """Wraps the request `ask` as a named test of a member, which is skipped instead of failed if the
+        release lacks the RPC or an external cluster denies it. `takes` is how many seconds the request may
+        need.
         """
         is_managed = self._run.plan.spec.features.managed
 
@@ -202,9 +206,11 @@ class Steps:
             await etcd.time_to_live(lease, keys=True)
 
     async def compare(self, services: Services) -> list[Service]:
-        """Compares the members' revisions and hashes, and sets `are_out_of_step` if they disagree.
+        """Reads each member's revision and KV hash, and notes in `self.are_out_of_step` if the members
+        disagree.
 
-        Returns a step for each member that gave no hash, which requests the hash again.
+        `services` has a client for each member. Returns a retry of the hash request for each member that gave
+        no hash.
         """
         if not self._is_whole or self._run.plan.confined:
             return []

@@ -35,9 +35,10 @@ def batch_limit(flags_of_members: Iterable[Iterable[str]]) -> int:
 
 
 class Space:
-    """The liveness trial that checks that a compaction frees database space at each member.
+    """A test at the end of a run that a compaction frees database space at each member.
 
-    `connections` has an unrecorded connection to each member. `batch` is the members' `batch_limit`.
+    `connections` has a connection to each member, whose calls are not recorded in the history. `batch` is how
+    many records a member removes in one batch of a compaction.
     """
 
     def __init__(

@@ -180,7 +180,9 @@ class MoveLeader(Repeated):
 
     @classmethod
     def draw(cls, random: Random, members: Sequence[str]) -> dict[str, Any]:
-        """Chooses two members or all, so that at least one of them is not the leader."""
+        """Returns random parameters for the fault. Leadership moves among two members or all, so that at
+        least one of them is not the leader.
+        """
         some = random.sample(members, random.choice((min(2, len(members)), len(members))))
         return {**super().draw(random, members), "members": some}
 

@@ -57,7 +57,10 @@ class OfApplication(Fault):
 
 
 class AppPause(OfApplication):
-    """A copy of the command is frozen (SIGSTOP), with all of its processes."""
+    """A copy of the command is frozen (SIGSTOP), with all of its processes.
+
+    The command is the user's application under test, and a copy is one running instance of it.
+    """
 
     done_to = "paused"
 
@@ -75,7 +78,10 @@ class AppPause(OfApplication):
 
 
 class AppKill(OfApplication):
-    """A copy of the command is killed (SIGKILL), with all of its processes, and started again."""
+    """A copy of the command is killed (SIGKILL), with all of its processes, and started again.
+
+    The command is the user's application under test, and a copy is one running instance of it.
+    """
 
     done_to = "killed"
 
@@ -94,7 +100,10 @@ class AppKill(OfApplication):
 
 @declares(copy_links=True)
 class AppCut(OfApplication):
-    """A copy of the command reaches no member, while the other copies do."""
+    """A copy of the command reaches no member, while the other copies do.
+
+    The command is the user's application under test, and a copy is one running instance of it.
+    """
 
     done_to = "cut off"
 
@@ -117,7 +126,9 @@ class AppCut(OfApplication):
 
 
 class NamedClientCut(Fault):
-    """A client that a scenario has named reaches no member, while the others do."""
+    """Cuts one client, which a scripted test has named, off from all members. Other clients still reach
+    them.
+    """
 
     kind = "client"
     needs = APPLICATION

@@ -19,7 +19,11 @@ _COUNTED: Final = r"sed -n 's/.*packets \([1-9][0-9]*\).*/\1 packets dropped/p'"
 
 
 def drop(dialled: Iterable[tuple[Address, int]], listeners: Iterable[Socket] = ()) -> Steps:
-    """Returns the steps that drop both directions of the connections to these addresses and listeners."""
+    """Returns the nftables shell commands that set up, renew, verify and undo a network partition.
+
+    It drops both directions of the connections to the remote (address, port) pairs `dialled`, and to the
+    local sockets `listeners`.
+    """
     incoming, outgoing = [], []
     for address, port in sorted(dialled, key=str):
         outgoing.append(_match(address, port, "d"))

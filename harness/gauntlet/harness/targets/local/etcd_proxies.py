@@ -57,8 +57,8 @@ _OWN_SETTINGS = ("max-concurrent-streams", "experimental-serializable-ordering")
 def _is_for_the_proxy(flag: Flag) -> bool:
     """Returns whether the flag goes to the gRPC proxies instead of the members.
 
-    The leasing flag counts only as LEASING spells it, because a run within a key prefix refuses that
-    spelling.
+    The proxy's leasing flag counts only if it is spelled `--experimental-leasing-prefix=`, because that is
+    the spelling which a run that is limited to a key prefix recognizes and refuses.
     """
     return flag.setting in _OWN_SETTINGS or flag.words[0].startswith(LEASING)
 

@@ -21,7 +21,7 @@ Address = tuple[str, int]
 
 
 class SwitchboardError(ToolError):
-    """The switchboard could not start or is gone."""
+    """The switchboard, the process that relays connections between members, could not start or is gone."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,9 +67,11 @@ class SwitchboardClient:
         links: Mapping[tuple[str, str], Address],
         own: Sequence[OwnAddress] = (),
     ) -> int:
-        """Starts the switchboard process, listening on each member's advertised address, and returns its ID.
+        """Starts the process that relays connections between members, and returns its process ID.
 
-        `links` maps (dialer, target) to the address of that link's proxy.
+        It listens on each member's advertised address, from `members`. `links` maps (connecting member,
+        target member) to the proxy to which their traffic is forwarded. `own` are further addresses to listen
+        on, each used by only one member.
         """
         if links and (missing := missing_for_inspecting()):
             raise SwitchboardError(f"a cluster of local processes needs {missing}")
@@ -107,8 +109,8 @@ class SwitchboardClient:
         return counts
 
     async def lookups(self) -> dict[str, int]:
-        """Returns statistics on identifying dialers: the number of look-ups, of dialers that were not
-        members, and the total and longest time in microseconds.
+        """Returns statistics on the relay's look-ups of which member opened an incoming connection: their
+        number, how many found no member, and the total and longest time in microseconds.
         """
         answer = await self._request("stats")
         return dict(answer["lookups"])
