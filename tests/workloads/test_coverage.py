@@ -1,4 +1,4 @@
-""""API coverage" in CONTRIBUTING.md says what is true, and a field that nobody sets is a gap."""
+""" "API coverage" in CONTRIBUTING.md says what is true, and a field that nobody sets is a gap."""
 
 from __future__ import annotations
 

@@ -108,31 +108,31 @@ async def _each(kinds: list[Kind], *steps: Step) -> None:
 
 
 async def absent(_kinds: list[Kind]) -> None:
-    """has never existed"""
+    """The object has never existed."""
 
 
 async def live(kinds: list[Kind]) -> None:
-    """was created and updated"""
+    """The object was created and updated."""
     await _each(kinds, Kind.create, Kind.update)
 
 
 async def deleted(kinds: list[Kind]) -> None:
-    """was deleted"""
+    """The object was deleted."""
     await _each(kinds, Kind.create, Kind.update, Kind.delete)
 
 
 async def created_again(kinds: list[Kind]) -> None:
-    """was deleted and created again"""
+    """The object was deleted and created again."""
     await _each(kinds, Kind.create, Kind.delete, Kind.create)
 
 
 async def large(kinds: list[Kind]) -> None:
-    """has more than a megabyte"""
+    """The object has more than a megabyte."""
     await _each(kinds, lambda kind: kind.create(value=kind.store.fresh().ljust(LARGE, b"x")))
 
 
 async def moved_to_another_lease(kinds: list[Kind]) -> None:
-    """was rewritten with another lease, or none, before the first expired"""
+    """The object was rewritten with another lease, or none, before the first expired."""
     store = kinds[0].store
     lasting = await store.grant(LONG_TTL)
     for number, kind in enumerate(kinds):
@@ -144,25 +144,27 @@ async def moved_to_another_lease(kinds: list[Kind]) -> None:
 
 
 async def updated_at_the_compaction(kinds: list[Kind]) -> None:
-    """was updated at or before the compacted revision"""
+    """The object was updated at or before the compacted revision."""
     await live(kinds)
     await kinds[0].store.compact()
 
 
 async def deleted_at_the_compaction(kinds: list[Kind]) -> None:
-    """was deleted at or before the compacted revision"""
+    """The object was deleted at or before the compacted revision."""
     await deleted(kinds)
     await kinds[0].store.compact()
 
 
 async def restarted(kinds: list[Kind]) -> None:
-    """was created again before a restart"""
+    """The object was created again before a restart."""
     await created_again(kinds)
     await kinds[0].t.restart()
 
 
 async def compacted_and_restarted(kinds: list[Kind]) -> None:
-    """was deleted before a compaction and a restart, so that every key left is older than the compaction"""
+    """The object was deleted before a compaction and a restart, so that every key left is older than the
+    compaction.
+    """
     await deleted_at_the_compaction(kinds)
     await kinds[0].t.restart()
 
@@ -185,9 +187,7 @@ def _enter(state: Callable[[list[Kind]], Awaitable[None]]) -> None:
         await store.cancel()
 
     body.__name__ = f"requests_for_an_object_{state.__name__}"
-    body.__doc__ = (
-        f"Every request of an API server has the model's response, where its object {state.__doc__}."
-    )
+    body.__doc__ = f"Every request of an API server has the model's response. {state.__doc__}"
     case("kubernetes", timeout=60.0, compared=False, fresh="restarted" in state.__name__)(body)
 
 
