@@ -22,10 +22,10 @@ from tempfile import TemporaryDirectory
 
 import altered_node
 from gauntlet.harness.bench.cells import Cell, members
-from gauntlet.harness.bench.compare import Comparison
-from gauntlet.harness.bench.intervals import ERROR_RATE, Spread, paired
+from gauntlet.harness.bench.confidence_intervals import ERROR_RATE, Spread, paired
 from gauntlet.harness.bench.plan import AUTO, LONG, NONE, BenchPlan
 from gauntlet.harness.bench.results import Results
+from gauntlet.harness.bench.run_rounds import Comparison
 
 LEAST_STALL_MS = 480
 AFFECTED = {

@@ -25,7 +25,7 @@ from typing import NamedTuple
 import grpc
 import psutil
 from gauntlet.api.messages import etcdserverpb as pb
-from gauntlet.harness.bench.intervals import error_rate, paired
+from gauntlet.harness.bench.confidence_intervals import error_rate, paired
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.targets import Member, TargetOptions, create_target
 from gauntlet.harness.tools.find import find_benchmark

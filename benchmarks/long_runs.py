@@ -30,7 +30,7 @@ from tempfile import TemporaryDirectory
 from typing import Any, NamedTuple
 
 import psutil
-from gauntlet.harness.bench.intervals import Spread
+from gauntlet.harness.bench.confidence_intervals import Spread
 from gauntlet.harness.engine.checking import subprocess_check
 from gauntlet.workloads.registry import BUILT_IN, MIXED
 

@@ -22,7 +22,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from gauntlet.harness.bench.conclusion import word_for
-from gauntlet.harness.bench.intervals import error_rate, paired
+from gauntlet.harness.bench.confidence_intervals import error_rate, paired
 from gauntlet.harness.bench.resource_meter import process_cost
 from gauntlet.harness.targets import Member, TargetOptions, create_target
 from gauntlet.harness.tools.find import find_benchmark

@@ -14,7 +14,7 @@ from gauntlet.checkers.application.check import NAME as APPLICATION
 from gauntlet.checkers.codes import Code
 from gauntlet.checkers.properties import MEANINGS, Property
 from gauntlet.checkers.registry import BESIDE, CHECKERS
-from gauntlet.harness.analysis.member_checks import MEMBER_CHECKS
+from gauntlet.harness.analysis.cluster_checks import MEMBER_CHECKS
 from gauntlet.workloads.registry import BUILT_IN
 
 PAGE = Path(__file__).resolve().parent.parent / "docs" / "reference" / "guarantees.md"

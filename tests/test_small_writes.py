@@ -21,7 +21,7 @@ import pytest
 from gauntlet.api.wire.http1_client import HttpClientPool
 from gauntlet.api.wire.http_types import HttpRequest, HttpResponder
 from gauntlet.api.wire.server import Server
-from gauntlet.harness.targets.network.switchboard import Switchboard
+from gauntlet.harness.targets.network.peer_switchboard import Switchboard
 from gauntlet.harness.tools.ports import PortPool
 from gauntlet.harness.toxiproxy.proxy import Proxy
 from gauntlet.reference.server.certificates import make

@@ -25,7 +25,7 @@ import from_files
 import theirs
 import tracks
 from common import child, peak, resident, shown
-from gauntlet.harness.report.chart import Panel, draw
+from gauntlet.harness.report.log_scale_chart import Panel, draw
 from porcupine import Budget, KernelError, check
 from porcupine.kernel import choose
 from porcupine.models import by_name

@@ -31,8 +31,8 @@ from gauntlet.checkers.service import silence
 from gauntlet.harness.analysis import liveness
 from gauntlet.harness.application.recovery_rules import Gravity
 from gauntlet.harness.engine.liveness.error_remedies import Remedies
-from gauntlet.harness.engine.liveness.history_summary import Observed
-from gauntlet.harness.engine.liveness.trials import Liveness
+from gauntlet.harness.engine.liveness.observed_state import Observed
+from gauntlet.harness.engine.liveness.post_fault_trials import Liveness
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.records.schema import QuorumTrial, Trial
 from gauntlet.harness.text.member_log import DAMAGED, RESTORED
@@ -803,11 +803,11 @@ EXCUSES: dict[str, Limits] = {
         )
         for copy, key in ((B, "/jobs/"), (A, "/other/"))
     ],
-    "engine/liveness/trials.py _excuse 1": [
+    "engine/liveness/post_fault_trials.py _excuse 1": [
         Pair(lambda whole: refusal(NOT_IMPLEMENTED, None, whole=whole), False, True, REFUSED),
         Pair(lambda error: refusal(error, None, whole=False), NOT_IMPLEMENTED, BROKEN, REFUSED),
     ],
-    "engine/liveness/trials.py _excuse 2": [
+    "engine/liveness/post_fault_trials.py _excuse 2": [
         Pair(
             lambda text: refusal(BROKEN, None, failpoint=f'return("{text}")'),
             BROKEN.message,
@@ -815,7 +815,7 @@ EXCUSES: dict[str, Limits] = {
             REFUSED,
         )
     ],
-    "engine/liveness/trials.py _excuse 3": everywhere(errors.MEMBER_NOT_ENOUGH_STARTED),
+    "engine/liveness/post_fault_trials.py _excuse 3": everywhere(errors.MEMBER_NOT_ENOUGH_STARTED),
     "engine/liveness/error_remedies.py excuse 1": [
         *everywhere(
             errors.NO_SPACE, errors.REQUEST_TOO_MANY_REQUESTS, errors.PERMISSION_DENIED, alarm="NOSPACE"

@@ -235,7 +235,7 @@ def fakes(monkeypatch: pytest.MonkeyPatch) -> Iterator[list[FakeTarget]]:
 
         async def start(self) -> None:
             if self.behaviour == "refuses":  # waiting longer cannot change its response
-                monkeypatch.setattr("gauntlet.harness.engine.liveness.trials.PATIENCE", (0.25,))
+                monkeypatch.setattr("gauntlet.harness.engine.liveness.post_fault_trials.PATIENCE", (0.25,))
                 monkeypatch.setattr("gauntlet.harness.engine.steps.load_under_faults.OVERTIME", 0.0)
             started.append(self)
             await super().start()

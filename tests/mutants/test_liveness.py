@@ -14,7 +14,7 @@ from gauntlet.harness.conformance.sequences.steps import Begin, End, Entry, Scri
 from gauntlet.harness.engine.steps.final_checks import FinalChecks
 from gauntlet.harness.faults.kinds.leaderless import LOOK_SECONDS
 from gauntlet.harness.known_bugs.symptoms import ABANDONED, NEXT_CANDIDATE, NEXT_WAITER, OBSERVED
-from gauntlet.harness.targets.user_connection import UserConnection
+from gauntlet.harness.targets.authenticated_connection import UserConnection
 from gauntlet.harness.testing import Plan, Settings, run_once
 from gauntlet.reference.lease_expirer import LeaseExpirer
 from gauntlet.reference.services.kv import KvService

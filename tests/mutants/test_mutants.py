@@ -26,7 +26,7 @@ from typing import Any
 import pytest
 from gauntlet.checkers.registry import CHECKERS
 from gauntlet.harness import plan
-from gauntlet.harness.analysis.member_checks import MEMBER_CHECKS
+from gauntlet.harness.analysis.cluster_checks import MEMBER_CHECKS
 from gauntlet.harness.testing import Settings, run_once
 from gauntlet.reference import mutants
 from support import tiers

@@ -16,7 +16,7 @@ from gauntlet.harness.hunt.simulate import campaign
 from gauntlet.harness.plan import SIMULATED
 from gauntlet.harness.run import run
 from gauntlet.harness.testing import ClusterUnderTest, Settings, run_once
-from gauntlet.harness.tools import signal_errors
+from gauntlet.harness.tools import signal_handler_exceptions
 from gauntlet.reference.driver import Driver
 from gauntlet.reference.node import Node
 from gauntlet.simulation.process import Worker
@@ -99,7 +99,7 @@ def test_a_run_ends_with_the_error(alarm, monkeypatch, tmp_path, point, kind):
 
 @pytest.mark.parametrize("point", ["a member's callback", "a workload", "a check"])
 def test_code_that_hangs_is_ended_too(alarm, monkeypatch, tmp_path, point):
-    monkeypatch.setattr(signal_errors, "STUCK_SECONDS", 0.3)
+    monkeypatch.setattr(signal_handler_exceptions, "STUCK_SECONDS", 0.3)
     at(monkeypatch, point, ring_and_hang)
     assert_ends_with(alarm(TimeoutError), tmp_path, lambda: run_once(Settings(PLAN), tmp_path))
 

@@ -9,9 +9,9 @@ import pytest
 from distributed import LocalCluster
 from gauntlet.harness.cli.root import call
 from gauntlet.harness.hunt.attempt import attempt
+from gauntlet.harness.hunt.bug_report import write_report
 from gauntlet.harness.hunt.dask_workers import Machines
 from gauntlet.harness.hunt.findings import Finding
-from gauntlet.harness.hunt.report import write_report
 from gauntlet.harness.plan import SIMULATED
 from gauntlet.harness.records.rundir import RunDirectory
 from gauntlet.harness.targets import TargetOptions, create_target

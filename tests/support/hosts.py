@@ -18,7 +18,7 @@ from pathlib import Path
 from subprocess import DEVNULL, PIPE, STDOUT, CompletedProcess, Popen
 
 import psutil
-from gauntlet.harness.targets.local.programs import Reference
+from gauntlet.harness.targets.local.member_programs import Reference
 
 from support import DEADLINE, wait_until
 from support.authority import Authority, Certificate

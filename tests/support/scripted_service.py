@@ -4,8 +4,8 @@ import itertools
 
 from gauntlet.api.messages import mvccpb
 from gauntlet.checkers.application.guards import Guard
+from gauntlet.harness.application.learned_activities import Habits
 from gauntlet.harness.application.recovery_rules import Debts, Gravity
-from gauntlet.harness.application.usual_requests import Habits
 
 LOST = {"code": "UNAVAILABLE", "message": "the connection to the member was lost"}
 A, B = "app1", "app2"

@@ -13,15 +13,15 @@ from typing import TYPE_CHECKING, Any, Self
 from gauntlet.harness.errors import HarnessError, unknown
 from gauntlet.harness.settings import validators
 from gauntlet.harness.settings.applicability import conflict, why_unused
-from gauntlet.harness.settings.config import applies_here, seconds
+from gauntlet.harness.settings.etcd_settings_parser import PlannedSettings
 from gauntlet.harness.settings.external_limits import Terms, chosen_prefix
 from gauntlet.harness.settings.instrumentation import NONE
-from gauntlet.harness.settings.member_settings import PlannedSettings
 from gauntlet.harness.settings.option_declaration import Scope, as_typed
 from gauntlet.harness.settings.options import DEFAULT_FAULTS as DEFAULT_FAULTS
 from gauntlet.harness.settings.options import MUTANTS as MUTANTS
 from gauntlet.harness.settings.options import OPTIONS, Options, names_in
 from gauntlet.harness.settings.options import option_of as option_of
+from gauntlet.harness.settings.pyproject_table import applies_here, seconds
 from gauntlet.harness.settings.target_spec import TargetSpec
 from gauntlet.harness.text.redaction import REDACTED, redact, redact_arguments, remember_arguments
 

@@ -49,8 +49,11 @@ from gauntlet.harness.settings.instrumentation import delayed_sites
 from gauntlet.harness.targets import Target
 from gauntlet.harness.targets.instrumented_etcd.coverage import collect
 from gauntlet.harness.targets.machine.data_files import remove_data
-from gauntlet.harness.text.folding import near
-from gauntlet.harness.tools.signal_errors import cancelled_by_signal_errors, interrupted_by_signal_errors
+from gauntlet.harness.text.line_wrapping import near
+from gauntlet.harness.tools.signal_handler_exceptions import (
+    cancelled_by_signal_errors,
+    interrupted_by_signal_errors,
+)
 from gauntlet.harness.tools.tasks import in_thread
 from porcupine.gc_paused import gc_paused
 from porcupine.search import Verdict

@@ -67,7 +67,7 @@ from gauntlet.harness.targets.current_members import death_in, follow_membership
 from gauntlet.harness.targets.machine.data_files import remove_data
 from gauntlet.harness.targets.provision import can_replace
 from gauntlet.harness.text.redaction import redact_logs
-from gauntlet.harness.tools.event_loop import Runner
+from gauntlet.harness.tools.event_loop_runner import Runner
 from gauntlet.harness.tools.tasks import ended, run_until_interrupted, shielded
 from porcupine.search import Verdict
 

@@ -11,7 +11,7 @@ import dataclasses
 import logging
 from collections.abc import Callable, Iterable, Mapping, Sequence
 
-from gauntlet.harness.settings.member_settings import parse_flags, read_settings
+from gauntlet.harness.settings.etcd_settings_parser import parse_flags, read_settings
 from gauntlet.harness.targets.local.member_flags import HTTP_URLS, check_addresses
 from gauntlet.reference.server.config import Config, build
 from gauntlet.reference.server.flags import UsageError, parse

@@ -32,7 +32,7 @@ from typing import Any
 from urllib.parse import urlsplit
 
 from gauntlet.harness.targets.links import HELD_MS
-from gauntlet.harness.toxiproxy.adapter import ToxicState
+from gauntlet.harness.toxiproxy.client import ToxicState
 from gauntlet.simulation.dead_peers import RETRANSMISSIONS, KeepAlive
 from gauntlet.simulation.world import SECOND, World
 

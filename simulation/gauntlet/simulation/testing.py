@@ -23,7 +23,7 @@ from tempfile import TemporaryDirectory
 from gauntlet.harness.client import EtcdClient
 from gauntlet.harness.targets.base import TargetOptions
 from gauntlet.harness.targets.links import PEER
-from gauntlet.harness.tools.signal_errors import cancelled_by_signal_errors
+from gauntlet.harness.tools.signal_handler_exceptions import cancelled_by_signal_errors
 from gauntlet.simulation.etcd.target import SimulatedEtcd
 from gauntlet.simulation.options import Options
 from gauntlet.simulation.process import Process

@@ -8,16 +8,16 @@ from pathlib import Path
 import pytest
 from gauntlet.checkers.facts import DEFAULTS, UNLIMITED, Facts, MemberFacts
 from gauntlet.checkers.run import Run
-from gauntlet.harness.analysis.checking import find_check
 from gauntlet.harness.analysis.hidden_settings import advice_on_settings
 from gauntlet.harness.analysis.pipeline import judge
 from gauntlet.harness.analysis.reading import read_run
+from gauntlet.harness.analysis.run_checks import find_check
 from gauntlet.harness.cli.terminal.result import body
 from gauntlet.harness.records import earlier_releases
 from gauntlet.harness.records.rundir import RunDirectoryError
 from gauntlet.harness.records.schema import facts_of
-from gauntlet.harness.settings.member_facts import cluster_facts, member_facts, visibility_of
-from gauntlet.harness.settings.member_settings import read_settings
+from gauntlet.harness.settings.etcd_settings_parser import read_settings
+from gauntlet.harness.settings.facts_for_checks import cluster_facts, member_facts, visibility_of
 from gauntlet.harness.settings.target_spec import TargetSpec
 from gauntlet.harness.testing import Settings, run_once
 from gauntlet.workloads import Workload, step

@@ -16,7 +16,7 @@ from gauntlet.api import errors
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.checkers import CheckResult, Run
 from gauntlet.checkers.codes import Code
-from gauntlet.harness.analysis.member_checks import Cluster, check_hashes
+from gauntlet.harness.analysis.cluster_checks import Cluster, check_hashes
 from gauntlet.harness.analysis.member_logs import check_logs, findings
 from gauntlet.harness.analysis.pipeline import judge
 from gauntlet.harness.cli import call

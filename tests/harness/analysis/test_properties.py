@@ -12,8 +12,8 @@ from gauntlet.checkers.by_property import OF_THE_RUN, is_users_own, property_of
 from gauntlet.checkers.codes import Code
 from gauntlet.checkers.properties import APPLICATION, MEANINGS, Property
 from gauntlet.checkers.registry import CHECKERS
+from gauntlet.harness.analysis.cluster_checks import MEMBER_CHECKS
 from gauntlet.harness.analysis.many_runs_verdict import brief_caveats
-from gauntlet.harness.analysis.member_checks import MEMBER_CHECKS
 from gauntlet.harness.analysis.properties import derive
 from gauntlet.harness.cli import call
 from gauntlet.harness.cli.terminal.result import headline

@@ -2,7 +2,7 @@
 
 import pytest
 from gauntlet.api import errors
-from gauntlet.harness.application.usual_requests import family
+from gauntlet.harness.application.learned_activities import family
 from support.scripted_service import LOST, A, B, Service
 
 

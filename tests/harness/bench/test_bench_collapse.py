@@ -11,8 +11,8 @@ from pathlib import Path
 
 import psutil
 import pytest
-from gauntlet.harness.bench.compare import Comparison
 from gauntlet.harness.bench.plan import NONE, BenchPlan
+from gauntlet.harness.bench.run_rounds import Comparison
 from gauntlet.harness.bench.terminal import as_text
 from support.tiers import tries
 from support.v2_servers import witness

@@ -6,10 +6,10 @@ from collections import Counter
 from random import Random
 
 import pytest
-from gauntlet.harness.bench import baseline, compare
+from gauntlet.harness.bench import baseline, run_rounds
 from gauntlet.harness.bench.cells import Cell, cell_of
 from gauntlet.harness.bench.conclusion import FASTER, NOISY, SAME, SLOWER, Ratio, ratios, svg_chart
-from gauntlet.harness.bench.intervals import Spread, error_rate, paired, t_quantile, unpaired
+from gauntlet.harness.bench.confidence_intervals import Spread, error_rate, paired, t_quantile, unpaired
 from gauntlet.harness.bench.plan import NONE, BenchPlan
 from gauntlet.harness.bench.results import Results, Sample
 
@@ -23,7 +23,7 @@ PLAN = BenchPlan(targets=("reference", "reference"), loads=("put",), in_flight=(
 NAMES = tuple(PLAN.names)
 
 
-class Synthetic(compare.Comparison):
+class Synthetic(run_rounds.Comparison):
     """The machine drifts, and the second target has `speed`. The budget allows `most` rounds."""
 
     def __init__(self, seed, noise, speed, most=12):

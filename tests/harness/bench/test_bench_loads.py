@@ -13,7 +13,7 @@ import support
 from gauntlet.api.errors import RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.wire.http2_client import Http2Channel
-from gauntlet.harness.bench import workload_steps as steps
+from gauntlet.harness.bench import workload_adapter as steps
 from gauntlet.harness.bench.generator_job import Job, Measured, histogram
 from gauntlet.harness.bench.loads import LOADS, PUT, RANGE, TXN, Load, Sizes
 from gauntlet.harness.bench.request_loops import Answer, Calls, Window

@@ -6,17 +6,17 @@ from unittest.mock import Mock
 import pytest
 import support
 from gauntlet.harness import cli
-from gauntlet.harness.bench import measurement_clock
-from gauntlet.harness.bench.legacy_turns import SHORTEST_TURN, Participant, alternating, turn_seconds
+from gauntlet.harness.bench import pausable_clock
+from gauntlet.harness.bench.legacy_alternation import SHORTEST_TURN, Participant, alternating, turn_seconds
 from gauntlet.harness.bench.plan import BenchPlan
 from gauntlet.harness.bench.results import Results
 
 
 def test_a_generator_does_not_see_the_time_of_a_pause(tmp_path, monkeypatch):
-    monkeypatch.setattr(measurement_clock, "time", wall := Mock())
+    monkeypatch.setattr(pausable_clock, "time", wall := Mock())
     harness, generator = (
-        measurement_clock.Clock(tmp_path / "clock"),
-        measurement_clock.Clock(tmp_path / "clock"),
+        pausable_clock.Clock(tmp_path / "clock"),
+        pausable_clock.Clock(tmp_path / "clock"),
     )
     wall.monotonic.return_value = 10.0
     harness.pause()
@@ -41,7 +41,7 @@ def test_one_participant_runs_at_a_time_and_all_after_an_error():
                     enough.set()
 
             return Participant(
-                [Mock(suspend=lambda: running.remove(name), resume=resume)], measurement_clock.Clock()
+                [Mock(suspend=lambda: running.remove(name), resume=resume)], pausable_clock.Clock()
             )
 
         async with alternating([participant(name) for name in "abc"], 0):

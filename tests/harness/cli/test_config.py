@@ -10,7 +10,7 @@ import pytest
 from gauntlet.harness import cli
 from gauntlet.harness.cli.commands import run as cli_run
 from gauntlet.harness.plan import Plan
-from gauntlet.harness.settings.config import read_config
+from gauntlet.harness.settings.pyproject_table import read_config
 
 TABLE = """
 [project]

@@ -5,7 +5,7 @@ from dataclasses import fields
 import pytest
 from gauntlet.harness import cli
 from gauntlet.harness.plan import DEFAULT, SIMULATED, Plan
-from gauntlet.harness.settings.config import seconds
+from gauntlet.harness.settings.pyproject_table import seconds
 
 
 @pytest.fixture(autouse=True)

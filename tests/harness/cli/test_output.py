@@ -8,7 +8,7 @@ from gauntlet.harness.cli import call
 from gauntlet.harness.cli.terminal.result import body, headline
 from gauntlet.harness.cli.text_layout import folded
 from gauntlet.harness.plan import Plan
-from gauntlet.harness.report.markdown_text import page_of
+from gauntlet.harness.report.markdown_escaping import page_of
 from gauntlet.harness.run import RunResult
 from gauntlet.harness.testing import Settings, run_once
 

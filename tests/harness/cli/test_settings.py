@@ -12,8 +12,8 @@ from gauntlet.harness.cli.settings import notes
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.faults.planning.plan_file import read_plan
 from gauntlet.harness.plan import Plan, describe_target
-from gauntlet.harness.settings.config import read_config
 from gauntlet.harness.settings.project import KEYS, target_from
+from gauntlet.harness.settings.pyproject_table import read_config
 from gauntlet.harness.transport.credentials import Credentials
 
 GONE = "etcd:./gone/etcd"

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 from gauntlet.api.errors import RpcError
 from gauntlet.harness import testing
-from gauntlet.harness.bench import compare
+from gauntlet.harness.bench import run_rounds
 from gauntlet.harness.cli import call
 from gauntlet.harness.cli.commands import run as run_command
 from gauntlet.harness.conformance import (  # noqa: F401  # pytester would unload the cases
@@ -67,7 +67,7 @@ def arrived(monkeypatch, tmp_path):
     for module in (runner, watchdog):
         monkeypatch.setattr(module, "scratch", lambda *_: nullcontext(tmp_path))  # which starts a process
     monkeypatch.setattr(clusters.Arena, "_start", stop_conformance)
-    monkeypatch.setattr(compare, "Comparison", lambda plan, *_: stop(plan.targets[-1], plan))
+    monkeypatch.setattr(run_rounds, "Comparison", lambda plan, *_: stop(plan.targets[-1], plan))
     monkeypatch.setattr(EndpointsTarget, "attach", lambda self: stop(self.name, self.options))
     return found
 

@@ -10,7 +10,7 @@ from gauntlet.harness.conformance.case import REGISTRY
 from gauntlet.harness.conformance.case_client import Exchange
 from gauntlet.harness.conformance.runner import Result, Status, as_profiled
 from gauntlet.harness.run import conclude
-from gauntlet.harness.settings.config import ConfigError
+from gauntlet.harness.settings.pyproject_table import ConfigError
 from gauntlet.harness.settings.store_profile import Profile, read_profile
 from gauntlet.harness.testing import Plan, Settings, run_once
 from gauntlet.reference.services.kv import KvService

@@ -10,7 +10,7 @@ import pytest
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.records.examination import Comparison, Difference, State
 from gauntlet.harness.targets.external.examination.comparison import compare_state
-from gauntlet.harness.targets.external.examination.state import ENABLED
+from gauntlet.harness.targets.external.examination.replicated_state_reader import ENABLED
 from gauntlet.harness.targets.member_parts import NewCluster
 from gauntlet.harness.testing import ClusterUnderTest, Settings
 from support import wait_until

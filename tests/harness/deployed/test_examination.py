@@ -18,7 +18,7 @@ from gauntlet.harness.targets import Member, TargetOptions, create_target
 from gauntlet.harness.targets.external.examination import table
 from gauntlet.harness.targets.external.examination.survey import examine
 from gauntlet.harness.targets.external.examination.wait_until_usable import examine_until_serving
-from gauntlet.harness.targets.external.session import Session
+from gauntlet.harness.targets.external.unrecorded_client import Session
 from gauntlet.harness.targets.provision import attach
 from gauntlet.harness.tools.spawn import spawn
 from support import free_port

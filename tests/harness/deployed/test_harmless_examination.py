@@ -21,8 +21,8 @@ from gauntlet.harness.known_bugs.table import GRAVE, KNOWN_BUGS, LISTED_ON
 from gauntlet.harness.records.examination import Comparison, Endpoint, Examination, Responder, State
 from gauntlet.harness.settings.store_profile import read_profile
 from gauntlet.harness.targets import TargetOptions, create_target
-from gauntlet.harness.targets.external.examination.state import DENIED
-from gauntlet.harness.targets.external.session import Session
+from gauntlet.harness.targets.external.examination.replicated_state_reader import DENIED
+from gauntlet.harness.targets.external.unrecorded_client import Session
 from gauntlet.harness.transport import http
 from support import free_port
 from support.needs import need

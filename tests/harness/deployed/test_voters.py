@@ -28,14 +28,14 @@ from gauntlet.harness.records.examination import (
 from gauntlet.harness.run import conclude, record, summary_of
 from gauntlet.harness.settings.external_limits import Terms
 from gauntlet.harness.targets import TargetOptions, create_target
+from gauntlet.harness.targets.authenticated_connection import UserConnection
 from gauntlet.harness.targets.base import wait_for_members
 from gauntlet.harness.targets.external.examination import table
 from gauntlet.harness.targets.external.examination.member_status import Lookout
 from gauntlet.harness.targets.external.examination.voters import missing_voters
-from gauntlet.harness.targets.external.session import Session
+from gauntlet.harness.targets.external.unrecorded_client import Session
+from gauntlet.harness.targets.private_state import state_of
 from gauntlet.harness.targets.provision import attach
-from gauntlet.harness.targets.state import state_of
-from gauntlet.harness.targets.user_connection import UserConnection
 from gauntlet.harness.transport import channel, http
 
 BY_POD, SERVICE, READY_PODS, NO_METRICS, FORWARD = WAYS = (

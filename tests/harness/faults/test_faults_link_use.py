@@ -7,12 +7,12 @@ import pytest
 from gauntlet.harness.cli import call as gauntlet
 from gauntlet.harness.faults import known_faults
 from gauntlet.harness.faults.kinds.network import LinkFault
-from gauntlet.harness.faults.link_use import RECENT_SECONDS, UNUSED, LinkUse
+from gauntlet.harness.faults.link_traffic_check import RECENT_SECONDS, UNUSED, LinkUse
 from gauntlet.harness.records.rundir import RunDirectory
 from gauntlet.harness.targets.links import PEER, Links
 from gauntlet.harness.targets.local.container_links import ContainerLinks
 from gauntlet.harness.targets.metrics import Metrics
-from gauntlet.harness.targets.network.switchboard_client import LinkCount
+from gauntlet.harness.targets.network.peer_switchboard_client import LinkCount
 from gauntlet.harness.testing import ClusterUnderTest, RunFailed, Settings
 from gauntlet.simulation.net import Network
 from gauntlet.simulation.target import SimulatedTarget

@@ -4,15 +4,15 @@ from collections import Counter
 from contextlib import closing
 
 import pytest
-from gauntlet.harness.engine.planning import episode_stimuli
+from gauntlet.harness.engine.planning import episode_validation
 from gauntlet.harness.engine.planning.prepare import prepare
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.faults.planning.episode import FAIL, Episode
 from gauntlet.harness.hunt.directory import TABLE, HuntDirectory
 from gauntlet.harness.hunt.draw import for_episodes, has_episodes
-from gauntlet.harness.hunt.episode_actions import CRASHES
 from gauntlet.harness.hunt.episode_choice import Aim
 from gauntlet.harness.hunt.episode_statistics import Table
+from gauntlet.harness.hunt.interruption_choice import CRASHES
 from support.pretended_etcd import MAIN_LOOP, TARGET, played
 
 GIVEN = {"nodes": 1, "workload": "lease", "faults": "kill,power,pause"}
@@ -35,7 +35,7 @@ def hunt(sites, given=GIVEN, runs=20):
 def test_it_surveys_every_stimulus_and_then_aims_at_what_it_has_tried_least(tmp_path):
     table, episodes = hunt(OWN, runs=30)
     plan = plan_of(Table(), 0)
-    names = {*episode_stimuli.steps(plan, prepare(plan, tmp_path).target), "kill", "power", "pause"}
+    names = {*episode_validation.steps(plan, prepare(plan, tmp_path).target), "kill", "power", "pause"}
     assert {episode.stimulus for episode in episodes if not episode.trap} == names
     assert {name for episode in episodes for name in episode.named} == names
     aimed = [episode for episode in episodes if episode.trap]

@@ -19,7 +19,7 @@ from gauntlet.harness.hunt.try_other_etcd import Has, Repeatable, TooRare, Tried
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.records.run_listing import RunSummary
 from gauntlet.harness.records.schema import Played
-from gauntlet.harness.targets.local.programs import flags_in, respelled
+from gauntlet.harness.targets.local.member_programs import flags_in, respelled
 
 RELEASES = [f"3.5.{patch}" for patch in range(12)]
 SITE, WRONG = "lock:mvcc.store.Write+3", Symptom("etcd", "wrong")

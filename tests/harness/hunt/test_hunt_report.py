@@ -5,9 +5,9 @@ from unittest.mock import Mock
 import pytest
 from gauntlet.harness.cli.terminal.hunt_result import HuntResult
 from gauntlet.harness.hunt.attempt import Outcome
+from gauntlet.harness.hunt.bug_report import markdown
 from gauntlet.harness.hunt.draw import SETUPS, settable
 from gauntlet.harness.hunt.findings import Finding, Findings
-from gauntlet.harness.hunt.report import markdown
 from gauntlet.harness.hunt.symptoms import KNOWN, Symptom
 from gauntlet.harness.plan import Plan
 

@@ -20,7 +20,7 @@ from gauntlet.api.messages.plain import plain
 from gauntlet.harness.hunt.attempt import Outcome
 from gauntlet.harness.hunt.findings import Finding
 from gauntlet.harness.hunt.reproducer_writer import script
-from gauntlet.harness.hunt.request_replay import Sent, Shown, fewest, requests
+from gauntlet.harness.hunt.shrink_requests import Sent, Shown, fewest, requests
 from gauntlet.harness.hunt.symptoms import Symptom
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.records.rundir import RunDirectory

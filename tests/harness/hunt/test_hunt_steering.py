@@ -11,8 +11,8 @@ from gauntlet.harness.engine.planning.prepare import prepare
 from gauntlet.harness.faults.planning.episode import Episode
 from gauntlet.harness.hunt.directory import HuntDirectory
 from gauntlet.harness.hunt.session import _plans
-from gauntlet.harness.targets.instrumented_etcd.functions import Function
-from gauntlet.harness.targets.instrumented_etcd.patch import Distance, Patch
+from gauntlet.harness.targets.instrumented_etcd.call_graph import Function
+from gauntlet.harness.targets.instrumented_etcd.changed_code import Distance, Patch
 from support.pretended_etcd import TARGET, played
 
 FILE, FLAG = "server/lease/lessor.go", "--compaction-batch-limit=1"

@@ -11,8 +11,8 @@ import pytest
 from gauntlet.harness.cli.terminal.hunt_result import HuntResult
 from gauntlet.harness.hunt import session
 from gauntlet.harness.hunt.attempt import Outcome
+from gauntlet.harness.hunt.bug_report import REPORT
 from gauntlet.harness.hunt.directory import HuntDirectory
-from gauntlet.harness.hunt.report import REPORT
 from gauntlet.harness.hunt.search import Search
 from gauntlet.harness.hunt.symptoms import Symptom
 from gauntlet.harness.hunt.workers import Workers

@@ -22,9 +22,9 @@ from gauntlet.checkers.run import Run
 from gauntlet.harness.analysis import member_logs
 from gauntlet.harness.hunt import attempt
 from gauntlet.harness.hunt.attempt import Outcome
+from gauntlet.harness.hunt.bug_report import REPORT, write_report
 from gauntlet.harness.hunt.directory import HuntDirectory, read_finding
 from gauntlet.harness.hunt.findings import Finding, Findings, counts
-from gauntlet.harness.hunt.report import REPORT, write_report
 from gauntlet.harness.hunt.search import Search
 from gauntlet.harness.hunt.symptoms import DAMAGE, GRAVE, KNOWN, Symptom, findings_by_symptom, symptoms
 from gauntlet.harness.hunt.workers import Workers

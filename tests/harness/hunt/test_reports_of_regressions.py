@@ -11,8 +11,8 @@ from gauntlet.harness.analysis.diagnosis import Crash, crash_of
 from gauntlet.harness.analysis.member_logs import findings
 from gauntlet.harness.analysis.timed_logs import Line, Logs
 from gauntlet.harness.hunt import attempt
+from gauntlet.harness.hunt.bug_report import REPORT, write_report
 from gauntlet.harness.hunt.findings import Findings
-from gauntlet.harness.hunt.report import REPORT, write_report
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.records.rundir import RunDirectory
 from gauntlet.harness.records.schema import Incident, Members

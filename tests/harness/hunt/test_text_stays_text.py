@@ -14,12 +14,12 @@ from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.errors import printable
 from gauntlet.harness.hunt import reproducer_writer as scripts
 from gauntlet.harness.hunt.attempt import Outcome
+from gauntlet.harness.hunt.bug_report import markdown
 from gauntlet.harness.hunt.findings import Finding
-from gauntlet.harness.hunt.report import markdown
-from gauntlet.harness.hunt.request_replay import Sent, Shown
+from gauntlet.harness.hunt.shrink_requests import Sent, Shown
 from gauntlet.harness.hunt.symptoms import Symptom
 from gauntlet.harness.plan import Plan
-from gauntlet.harness.report.markdown_text import as_code, as_text
+from gauntlet.harness.report.markdown_escaping import as_code, as_text
 from hypothesis import example, given
 from hypothesis import strategies as st
 from markdown_it import MarkdownIt

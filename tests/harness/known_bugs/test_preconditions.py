@@ -27,11 +27,11 @@ from gauntlet.harness.analysis.member_logs import check_logs
 from gauntlet.harness.known_bugs import symptoms
 from gauntlet.harness.known_bugs.entry import KnownBug
 from gauntlet.harness.known_bugs.harmless_bugs import ENDLESS_TTL
-from gauntlet.harness.known_bugs.lookalikes import Lookalikes
+from gauntlet.harness.known_bugs.hints import Lookalikes
 from gauntlet.harness.known_bugs.matching import affecting, recognise
-from gauntlet.harness.known_bugs.old_releases import while_it_ran
 from gauntlet.harness.known_bugs.process_lifetimes import Lives
 from gauntlet.harness.known_bugs.table import BY_REFERENCE, KNOWN_BUGS
+from gauntlet.harness.known_bugs.version_time_ranges import while_it_ran
 from gauntlet.harness.records.schema import FaultRecord
 from porcupine.search import Verdict
 from support.history_lines import SECOND, Line, answer, call, fault, kv, message, run_of, stream, watcher

@@ -13,7 +13,7 @@ from gauntlet.harness.application.process import Copy
 from gauntlet.harness.bench import generator_process
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.targets.machine import disk
-from gauntlet.harness.targets.network.switchboard_client import SwitchboardClient
+from gauntlet.harness.targets.network.peer_switchboard_client import SwitchboardClient
 from gauntlet.harness.tools import process_info
 from gauntlet.reference.server.system import SystemFiles
 

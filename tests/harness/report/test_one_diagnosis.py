@@ -15,8 +15,8 @@ from gauntlet.harness.cli import call
 from gauntlet.harness.cli.terminal.result import body, headline
 from gauntlet.harness.errors import RunFailed
 from gauntlet.harness.hunt.attempt import Outcome
+from gauntlet.harness.hunt.bug_report import write_report
 from gauntlet.harness.hunt.findings import Finding, Findings
-from gauntlet.harness.hunt.report import write_report
 from gauntlet.harness.hunt.symptoms import DAMAGE, Symptom
 from gauntlet.harness.known_bugs.table import SPOILS_THE_RUN
 from gauntlet.harness.plan import Plan

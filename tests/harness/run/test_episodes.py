@@ -7,8 +7,8 @@ import pytest
 from gauntlet.harness.cli.root import call
 from gauntlet.harness.faults.planning.episode import Episode
 from gauntlet.harness.hunt.attempt import attempt
+from gauntlet.harness.hunt.bug_report import write_report
 from gauntlet.harness.hunt.findings import Finding, Findings
-from gauntlet.harness.hunt.report import write_report
 from gauntlet.harness.plan import SIMULATED, Plan
 from gauntlet.harness.records.rundir import RunDirectory, read_lines
 from gauntlet.harness.run import run

@@ -6,8 +6,8 @@ from pathlib import Path
 from typing import Any
 
 from gauntlet.harness.hunt.attempt import Outcome
+from gauntlet.harness.hunt.bug_report import REPORT, write_report
 from gauntlet.harness.hunt.findings import Finding
-from gauntlet.harness.hunt.report import REPORT, write_report
 from gauntlet.harness.hunt.symptoms import symptoms
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.records.rundir import RunDirectory

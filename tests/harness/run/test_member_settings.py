@@ -7,7 +7,7 @@ import subprocess
 from random import Random
 
 import pytest
-from gauntlet.harness.settings.member_settings import parse_flags, read_settings, same_value, variable_of
+from gauntlet.harness.settings.etcd_settings_parser import parse_flags, read_settings, same_value, variable_of
 from support.needs import need
 
 

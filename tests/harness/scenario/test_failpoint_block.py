@@ -5,7 +5,7 @@ from contextlib import suppress
 import pytest
 from gauntlet.harness.errors import RunFailed
 from gauntlet.harness.faults.fault import Refused
-from gauntlet.harness.faults.kinds.gofail import Terms
+from gauntlet.harness.faults.kinds.failpoint_arming import Terms
 from gauntlet.harness.scenario import RpcError, ScenarioError
 from support.needs import need
 

@@ -14,7 +14,7 @@ from types import SimpleNamespace
 
 import click
 import pytest
-from gauntlet.harness.bench import compare
+from gauntlet.harness.bench import run_rounds
 from gauntlet.harness.cli import call, settings
 from gauntlet.harness.conformance import cases, conftest, runner  # noqa: F401  # pytester would unload the cases
 from gauntlet.harness.engine.planning.prepare import prepare
@@ -164,7 +164,11 @@ def seen(monkeypatch, tmp_path):
     spy(provision, "target_options", lambda options, *_: provided.update(asdict(options)))
     spy(runner, "run_suite", note_suite)
     spy(conftest, "Bench", lambda *given: note_suite(seed=given[3], profile=given[5]))
-    spy(compare, "Comparison", lambda plan, *_: of_the_run.update(keys=plan.keys[0], workload=plan.loads[0]))
+    spy(
+        run_rounds,
+        "Comparison",
+        lambda plan, *_: of_the_run.update(keys=plan.keys[0], workload=plan.loads[0]),
+    )
     for kind in (LocalCluster, EndpointsTarget, SimulatedTarget, SimulatedEtcd):
         monkeypatch.setattr(kind, "start", start)
     monkeypatch.setattr(EndpointsTarget, "attach", stop)
@@ -173,10 +177,10 @@ def seen(monkeypatch, tmp_path):
         simulate, "campaign", lambda plan, *_, **__: stop(prepare(with_seed(plan, 1), Path()).target)
     )
     # These take time, start processes or connect.
-    monkeypatch.setattr(compare, "affordable", affordable)
-    monkeypatch.setattr(compare, "Generators", lambda *_: nullcontext())
+    monkeypatch.setattr(run_rounds, "affordable", affordable)
+    monkeypatch.setattr(run_rounds, "Generators", lambda *_: nullcontext())
     for name in ("busy_share", "fdatasync_ms", "commit"):
-        monkeypatch.setattr(compare, name, lambda *_: 0)
+        monkeypatch.setattr(run_rounds, name, lambda *_: 0)
     for module in (runner, watchdog):
         monkeypatch.setattr(module, "scratch", lambda *_: nullcontext(tmp_path / "scratch"))
     for variable in ("GAUNTLET_TARGET", "PYTEST_ADDOPTS"):

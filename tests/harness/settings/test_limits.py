@@ -1,8 +1,8 @@
 """A project's limits follow its store, and no further."""
 
 import pytest
-from gauntlet.harness.settings.config import read_config
 from gauntlet.harness.settings.project import project_layers
+from gauntlet.harness.settings.pyproject_table import read_config
 from gauntlet.harness.settings.resolve import from_code, resolve
 
 STORE = 'store = "endpoints:a:1,a:2"'

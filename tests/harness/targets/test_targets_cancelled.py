@@ -11,8 +11,8 @@ import pytest
 from gauntlet.harness.targets import create_target
 from gauntlet.harness.targets.base import TargetOptions
 from gauntlet.harness.targets.local.cluster import LocalCluster, LocalMember
-from gauntlet.harness.targets.local.programs import MemberPlan, Reference
-from gauntlet.harness.targets.network.switchboard_client import SwitchboardClient
+from gauntlet.harness.targets.local.member_programs import MemberPlan, Reference
+from gauntlet.harness.targets.network.peer_switchboard_client import SwitchboardClient
 from gauntlet.harness.tools.tasks import shielded
 
 Run = Callable[[Coroutine[Any, Any, None]], None]

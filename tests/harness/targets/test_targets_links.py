@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 from gauntlet.harness.targets.links import CLIENT, PEER, SWALLOW_DOWN, Links, Toxic
-from gauntlet.harness.toxiproxy.adapter import ToxiproxyRefused
+from gauntlet.harness.toxiproxy.client import ToxiproxyRefused
 from gauntlet.harness.toxiproxy.launch import start_toxiproxy
 from gauntlet.harness.toxiproxy.toxics import InvalidToxic
 from support import DEADLINE

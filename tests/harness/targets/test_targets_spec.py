@@ -17,7 +17,7 @@ from gauntlet.harness.targets import (
     create_target,
 )
 from gauntlet.harness.targets.base import COMMANDS, PACKETS
-from gauntlet.harness.targets.local import programs
+from gauntlet.harness.targets.local import member_programs
 from gauntlet.harness.tools.find import Program
 
 
@@ -73,7 +73,7 @@ def test_a_series_needs_no_new_release_on_a_machine_that_has_the_former_one(
     anywhere: TargetOptions, monkeypatch: pytest.MonkeyPatch, spec: str, installed: str, program: str
 ) -> None:
     found = [Program(Path("etcd"), version, "cache") for version in installed.split()]
-    monkeypatch.setattr(programs, "known_programs", lambda: found)
+    monkeypatch.setattr(member_programs, "known_programs", lambda: found)
     assert create_target(spec, anywhere).programs == (program,)
 
 

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 from gauntlet.harness.settings.target_spec import NEWEST
-from gauntlet.harness.targets.local.programs import Etcd, MemberPlan
+from gauntlet.harness.targets.local.member_programs import Etcd, MemberPlan
 from gauntlet.harness.tools import build, cache
 from gauntlet.harness.tools.cache import ToolError
 from gauntlet.harness.tools.find import find_etcd, find_toxiproxy, known_programs

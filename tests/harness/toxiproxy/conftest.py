@@ -12,7 +12,7 @@ from typing import Any, TypeVar
 
 import pytest
 from gauntlet.harness.tools.ports import PortPool
-from gauntlet.harness.toxiproxy.adapter import Toxiproxy, ToxiproxyUnreachable
+from gauntlet.harness.toxiproxy.client import Toxiproxy, ToxiproxyUnreachable
 from support.needs import need
 
 T = TypeVar("T")

@@ -11,7 +11,7 @@ from typing import ClassVar
 import pytest
 import requests
 from gauntlet.harness.tools.ports import PortPool
-from gauntlet.harness.toxiproxy.adapter import (
+from gauntlet.harness.toxiproxy.client import (
     StateMismatch,
     Toxiproxy,
     ToxiproxyError,

@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable, Coroutine
 from typing import Any
 
 import pytest
-from gauntlet.harness.toxiproxy.adapter import Toxiproxy
+from gauntlet.harness.toxiproxy.client import Toxiproxy
 
 Run = Callable[[Coroutine[Any, Any, None]], None]
 Handler = Callable[[asyncio.StreamReader, asyncio.StreamWriter], Awaitable[None]]

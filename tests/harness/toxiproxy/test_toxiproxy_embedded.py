@@ -17,7 +17,7 @@ import pytest
 import requests
 from gauntlet.harness.tools.ports import PortPool
 from gauntlet.harness.toxiproxy import gojson
-from gauntlet.harness.toxiproxy.adapter import Toxiproxy, ToxiproxyError, ToxiproxyRefused
+from gauntlet.harness.toxiproxy.client import Toxiproxy, ToxiproxyError, ToxiproxyRefused
 from gauntlet.harness.toxiproxy.launch import ToxiproxySpecError, check_spec, start_toxiproxy
 
 Run = Callable[[Coroutine[Any, Any, None]], None]

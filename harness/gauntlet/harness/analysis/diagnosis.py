@@ -19,7 +19,7 @@ from gauntlet.harness.analysis.application_verdict import APPLICATION
 from gauntlet.harness.analysis.member_logs import NAME as LOGS
 from gauntlet.harness.analysis.member_logs import last_error
 from gauntlet.harness.analysis.timed_logs import Logs, read_logs
-from gauntlet.harness.known_bugs.lookalikes import Lookalikes
+from gauntlet.harness.known_bugs.hints import Lookalikes
 from gauntlet.harness.known_bugs.table import SPOILS_THE_RUN
 from gauntlet.harness.records.rundir import RunDirectory
 from gauntlet.harness.records.schema import Members, Results, members_of

@@ -14,7 +14,7 @@ from gauntlet.harness.targets.external.endpoints import describe_members
 from gauntlet.harness.targets.external.examination.survey import IS_A_LEARNER, NO_SPACE_REMEDY, surveyed
 from gauntlet.harness.targets.external.examination.voters import missing_voters
 from gauntlet.harness.targets.external.is_etcd import identified_versions
-from gauntlet.harness.targets.state import state_of
+from gauntlet.harness.targets.private_state import state_of
 from porcupine.search import Verdict
 
 

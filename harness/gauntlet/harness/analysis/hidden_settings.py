@@ -16,7 +16,7 @@ from gauntlet.checkers.model.requests import payload, txn_size
 from gauntlet.checkers.run import Run
 from gauntlet.checkers.verdict import Explanation
 from gauntlet.harness.records.schema import LEASE_EXPIRY, WeakenedRule
-from gauntlet.harness.settings.member_settings import variable_of
+from gauntlet.harness.settings.etcd_settings_parser import variable_of
 
 # Settings go by their fields in `MemberFacts`. This table has the flag of each, and what it takes.
 _FLAGS: Final = {

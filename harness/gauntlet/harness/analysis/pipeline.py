@@ -1,4 +1,4 @@
-"""Judges a saved run in three steps: reading.py, checking.py and summing_up.py.
+"""Judges a saved run in three steps: reading.py, run_checks.py and build_results.py.
 
 It uses only the run directory, so the result is the same directly after the run as at any later time, on any
 machine.
@@ -17,10 +17,10 @@ from gauntlet.checkers.history import Run
 from gauntlet.checkers.properties import BY_VALUES
 from gauntlet.checkers.verdict import CheckResult
 from gauntlet.harness.analysis import long_run_verdict
-from gauntlet.harness.analysis.checking import Checked, run_checks
+from gauntlet.harness.analysis.build_results import sum_up
 from gauntlet.harness.analysis.planned_checks import planned
 from gauntlet.harness.analysis.reading import SavedRun, read_run_with_logs, read_saved_run
-from gauntlet.harness.analysis.summing_up import sum_up
+from gauntlet.harness.analysis.run_checks import Checked, run_checks
 from gauntlet.harness.analysis.undecided import add_untested
 from gauntlet.harness.analysis.verdict import add_error
 from gauntlet.harness.known_bugs.table import SPOILS_THE_RUN
@@ -33,7 +33,7 @@ from gauntlet.harness.records.schema import (
     facts_of,
     members_of,
 )
-from gauntlet.harness.tools.signal_errors import interrupted_by_signal_errors
+from gauntlet.harness.tools.signal_handler_exceptions import interrupted_by_signal_errors
 from msgspec import to_builtins
 from porcupine.gc_paused import gc_paused
 from porcupine.search import Verdict

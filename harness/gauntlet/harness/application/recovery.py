@@ -21,10 +21,10 @@ from contextlib import asynccontextmanager
 from typing import Any, Final
 
 from gauntlet.checkers.codes import Code
+from gauntlet.harness.application.learned_activities import SECOND
 from gauntlet.harness.application.process import Copy, restart_advice
 from gauntlet.harness.application.readiness import Readiness
 from gauntlet.harness.application.recovery_rules import Debts, Gravity, Owed
-from gauntlet.harness.application.usual_requests import SECOND
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.records.schema import Lapse, Recovered
 from gauntlet.harness.targets.base import Target

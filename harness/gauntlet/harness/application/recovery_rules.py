@@ -21,7 +21,7 @@ from typing import Final, NamedTuple
 from gauntlet.checkers.codes import Code
 from gauntlet.checkers.etcd.words import text
 from gauntlet.checkers.guarantees import seconds
-from gauntlet.harness.application.usual_requests import LONGEST_TTL, SECOND, Habit, Habits, Kind, family
+from gauntlet.harness.application.learned_activities import LONGEST_TTL, SECOND, Habit, Habits, Kind, family
 from gauntlet.harness.errors import counted
 from gauntlet.harness.records.schema import Lapse
 

@@ -9,8 +9,8 @@ from dataclasses import dataclass, field
 from random import Random
 
 from gauntlet.harness.application.connection_faults import Gate
+from gauntlet.harness.application.learned_activities import Habits
 from gauntlet.harness.application.recovery_rules import Debts
-from gauntlet.harness.application.usual_requests import Habits
 
 
 @dataclass(frozen=True, slots=True)

@@ -7,7 +7,7 @@ from __future__ import annotations
 from typing import Any
 
 from gauntlet.harness.bench.conclusion import MARGIN, SAME, costs, ratios
-from gauntlet.harness.bench.intervals import ERROR_RATE
+from gauntlet.harness.bench.confidence_intervals import ERROR_RATE
 from gauntlet.harness.bench.results import FIGURES, Results
 from gauntlet.harness.bench.summary import conclusions
 from gauntlet.harness.bench.sustained_rates import given_rates

@@ -19,7 +19,7 @@ from typing import Any, Final, NamedTuple
 
 from gauntlet.harness.bench.beside_option import NAMED_LOADS
 from gauntlet.harness.bench.cells import Cell, parts_of
-from gauntlet.harness.bench.intervals import (
+from gauntlet.harness.bench.confidence_intervals import (
     LEAST_ROUNDS,
     Noise,
     Spread,
@@ -134,8 +134,8 @@ def _is_of_an_earlier_release(results: Results) -> bool:
 
 
 def suspended(results: Results) -> bool:
-    """Returns whether these results were measured by the method of legacy_turns.py: the targets alternated in
-    short turns, and each one's processes were suspended outside its own turns.
+    """Returns whether these results were measured by the method of legacy_alternation.py: the targets
+    alternated in short turns, and each one's processes were suspended outside its own turns.
     """
     return turns_of(results) == SHORT and bool(results.about.get("suspends", True))
 

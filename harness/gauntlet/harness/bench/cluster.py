@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from gauntlet.api.errors import RpcError
+from gauntlet.harness.bench.admin_operations import TIMED
 from gauntlet.harness.bench.background_activities import Scene
 from gauntlet.harness.bench.beside_option import activities_of, companions_of
 from gauntlet.harness.bench.cells import Part, parts_of
@@ -22,7 +23,6 @@ from gauntlet.harness.bench.plan import BenchPlan
 from gauntlet.harness.bench.preloaded_keys import fill_mib, key_sets, keys_below
 from gauntlet.harness.bench.resource_meter import Cost, cost
 from gauntlet.harness.bench.setup_requests import find_leader, write_keys
-from gauntlet.harness.bench.timed_operations import TIMED
 from gauntlet.harness.confinement.claim import Claim, claim_cluster
 from gauntlet.harness.engine.clients.pool import turn_auth_on_unrecorded
 from gauntlet.harness.engine.planning.cluster_needs import GROWN

@@ -10,7 +10,7 @@ from html import escape
 from typing import Final, NamedTuple
 
 from gauntlet.harness.bench.cells import Cell, members
-from gauntlet.harness.bench.intervals import Spread
+from gauntlet.harness.bench.confidence_intervals import Spread
 from gauntlet.harness.bench.results import Results
 
 MARGIN: Final = 0.05

@@ -13,7 +13,7 @@ from typing import Final, NamedTuple, Protocol
 from gauntlet.harness.bench.channel import User
 from gauntlet.harness.bench.histogram import LONGEST_US, Histogram
 from gauntlet.harness.bench.loads import Sizes
-from gauntlet.harness.bench.measurement_clock import Clock
+from gauntlet.harness.bench.pausable_clock import Clock
 from gauntlet.harness.bench.request_loops import Tally, Window
 from gauntlet.harness.confinement.guard import Guard
 from gauntlet.harness.tools.tasks import ended, readable

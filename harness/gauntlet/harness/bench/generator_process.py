@@ -30,7 +30,7 @@ from gauntlet.api.errors import RpcError
 from gauntlet.harness.bench.channel import Dialer
 from gauntlet.harness.bench.generator_job import Job, Measured, measured, run_callers
 from gauntlet.harness.bench.loads import BUILT_IN
-from gauntlet.harness.bench.measurement_clock import Clock
+from gauntlet.harness.bench.pausable_clock import Clock
 from gauntlet.harness.bench.request_loops import Loop, Window
 from gauntlet.harness.confinement.guard import Refused
 from gauntlet.harness.engine.exception_summary import in_a_line, in_an_extension
@@ -118,7 +118,7 @@ def work(job: Job, pipe: Connection, clock: Clock) -> Measured | str:
 def _of(job: Job, pipe: Connection, clock: Clock) -> Coroutine[None, None, Measured]:
     if job.load in BUILT_IN:
         return measure(job, pipe, clock)
-    from gauntlet.harness.bench.workload_steps import measure_steps  # grpcio, and all workloads
+    from gauntlet.harness.bench.workload_adapter import measure_steps  # grpcio, and all workloads
 
     return measure_steps(job, pipe, clock)
 

@@ -19,7 +19,7 @@ import psutil
 from gauntlet.harness.bench.generator_job import GRACE, Job, Measured, Turn, histogram
 from gauntlet.harness.bench.histogram import Histogram
 from gauntlet.harness.bench.loads import SETUP_SECONDS, writes
-from gauntlet.harness.bench.measurement_clock import Clock
+from gauntlet.harness.bench.pausable_clock import Clock
 from gauntlet.harness.bench.request_loops import Window
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.tools.python import python_command

@@ -10,7 +10,7 @@ from html import escape
 
 from gauntlet.harness.bench.cells import Cell
 from gauntlet.harness.bench.results import NEVER_MS, Results, Sample
-from gauntlet.harness.report.chart import COLOURS
+from gauntlet.harness.report.log_scale_chart import COLOURS
 from gauntlet.harness.text.target_names import for_people
 
 # Pixels. Refusals are drawn in a row above the plot, and the legend has rows below it.

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Final
 
 from gauntlet.api.errors import RpcError
+from gauntlet.harness.bench.admin_operations import TIMED, Timed
 from gauntlet.harness.bench.alternating_turns import Turns
 from gauntlet.harness.bench.background_activities import Scene
 from gauntlet.harness.bench.background_loads import duration_of, job_beside
@@ -19,7 +20,7 @@ from gauntlet.harness.bench.cells import KEEPS_UP, Cell, Part, climb, members, u
 from gauntlet.harness.bench.cluster import BenchCluster, Say, needs_of, writing_cells
 from gauntlet.harness.bench.generator_job import Job
 from gauntlet.harness.bench.generators import OPEN_END, Generators, Load
-from gauntlet.harness.bench.legacy_turns import Participant
+from gauntlet.harness.bench.legacy_alternation import Participant
 from gauntlet.harness.bench.plan import AUTO, LEADER, BenchPlan
 from gauntlet.harness.bench.resource_meter import SETTLE_SECONDS, cpu_seconds, settle
 from gauntlet.harness.bench.results import CUT_SHORT, Kind, Sample
@@ -31,7 +32,6 @@ from gauntlet.harness.bench.sample_figures import (
     timeline_of,
 )
 from gauntlet.harness.bench.setup_requests import response_seconds
-from gauntlet.harness.bench.timed_operations import TIMED, Timed
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.settings.target_spec import TargetSpec
 from gauntlet.harness.targets import Member, TargetSpecError

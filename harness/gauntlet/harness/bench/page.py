@@ -29,7 +29,7 @@ from gauntlet.harness.bench.tables import (
     title,
     warnings,
 )
-from gauntlet.harness.report.chart import Curve, Panel, draw
+from gauntlet.harness.report.log_scale_chart import Curve, Panel, draw
 from gauntlet.harness.report.page_frame import document
 from gauntlet.harness.text.target_names import for_people
 

@@ -16,7 +16,7 @@ from gauntlet.api.wire.http2_client import Http2Channel
 from gauntlet.harness.bench.channel import Dialer
 from gauntlet.harness.bench.loads import RANGE, SETUP_SECONDS, TXN, Sizes
 from gauntlet.harness.targets import Member
-from gauntlet.harness.targets.foreign_member import not_offered
+from gauntlet.harness.targets.grpc_only_member import not_offered
 from gauntlet.harness.tools.tasks import ended
 from google.protobuf.message import Message
 

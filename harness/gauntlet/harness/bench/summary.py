@@ -19,7 +19,7 @@ from gauntlet.harness.bench.conclusion import (
     costs,
     ratios,
 )
-from gauntlet.harness.bench.intervals import LEAST_ROUNDS
+from gauntlet.harness.bench.confidence_intervals import LEAST_ROUNDS
 from gauntlet.harness.bench.results import Results, in_digits
 from gauntlet.harness.text.target_names import for_people
 

@@ -10,15 +10,15 @@ from typing import Final, NamedTuple
 from gauntlet.harness.bench.baseline import suspended
 from gauntlet.harness.bench.cells import Cell, members
 from gauntlet.harness.bench.conclusion import MARGIN, SHORT_WORDS, Ratio, costs, ratios, shown_word, word_for
+from gauntlet.harness.bench.confidence_intervals import ERROR_RATE
 from gauntlet.harness.bench.histogram import BEYOND
-from gauntlet.harness.bench.intervals import ERROR_RATE
 from gauntlet.harness.bench.plan import SHORT
 from gauntlet.harness.bench.results import CLIENT_BOUND, FIGURES, Results, in_digits
 from gauntlet.harness.bench.summary import answers
 from gauntlet.harness.bench.sustained_rates import given_rates
 from gauntlet.harness.bench.target_labels import reported_version, short_name
 from gauntlet.harness.errors import counted
-from gauntlet.harness.report import markdown_text
+from gauntlet.harness.report import markdown_escaping
 from gauntlet.harness.settings.target_spec import Kind, TargetSpec
 from gauntlet.harness.text.target_names import for_people
 
@@ -275,23 +275,24 @@ def _bound(results: Results, cell: Cell, target: str) -> str:
 def as_markdown(results: Results) -> str:
     """Returns the benchmark's whole report as a Markdown page."""
     parts = [
-        f"# Benchmarks: {markdown_text.as_text(title(results))}",
-        *(f"**{markdown_text.as_text(each)}**" for each in warnings(results)),
-        *(f"{markdown_text.as_text(sentence)}." for sentence in answers(results)),
-        *(f"{markdown_text.as_text(rate.sentence)}." for rate in given_rates(results)),
-        f"Made by {markdown_text.as_code(results.about['command'] + ' --markdown FILE')}.",
-        markdown_text.as_text(machine_of(results)) + ".",
+        f"# Benchmarks: {markdown_escaping.as_text(title(results))}",
+        *(f"**{markdown_escaping.as_text(each)}**" for each in warnings(results)),
+        *(f"{markdown_escaping.as_text(sentence)}." for sentence in answers(results)),
+        *(f"{markdown_escaping.as_text(rate.sentence)}." for rate in given_rates(results)),
+        f"Made by {markdown_escaping.as_code(results.about['command'] + ' --markdown FILE')}.",
+        markdown_escaping.as_text(machine_of(results)) + ".",
     ]
     if len(results.targets) > 2 and not results.was_busy:
         parts += [
-            f"## {markdown_text.as_text(for_people(results.targets[0]))} against the fastest of the others",
+            f"## {markdown_escaping.as_text(for_people(results.targets[0]))}"
+            " against the fastest of the others",
             "\n".join(_against_the_fastest(results)),
         ]
     for target, its in ratios(results).items():
         if relative := cost_table(results, target, its):
-            lines = [f"| {' | '.join(map(markdown_text.as_text, row))} |" for row in relative]
+            lines = [f"| {' | '.join(map(markdown_escaping.as_text, row))} |" for row in relative]
             lines.insert(1, "|---" * len(relative[0]) + "|")
-            parts += [f"## {markdown_text.as_text(cost_title(results, target))}", "\n".join(lines)]
+            parts += [f"## {markdown_escaping.as_text(cost_title(results, target))}", "\n".join(lines)]
     for table in tables(results):
         columns = table.columns((*COLUMNS, *MORE))
         lines = [
@@ -299,21 +300,22 @@ def as_markdown(results: Results) -> str:
             f"|---|---|{'---:|' * len(columns)}",
         ]
         lines += [
-            f"| {markdown_text.as_text(row.name) if row.first else ''} |"
-            f" {markdown_text.as_text(row.target)} |"
+            f"| {markdown_escaping.as_text(row.name) if row.first else ''} |"
+            f" {markdown_escaping.as_text(row.target)} |"
             f" {' | '.join(row.figures.get(name, '') for name in columns)} |"
             for row in table.rows
         ]
         parts += [f"## {table.title}", "\n".join(lines)]
     parts += [
         "## How to read it",
-        "\n".join(f"- {markdown_text.as_text(sentence)}" for sentence in how_to_read(results)),
+        "\n".join(f"- {markdown_escaping.as_text(sentence)}" for sentence in how_to_read(results)),
     ]
     return "\n\n".join(parts) + "\n"
 
 
 def _against_the_fastest(results: Results) -> Iterator[str]:
-    yield f"| | members | fastest other | speed of {markdown_text.as_text(for_people(results.targets[0]))} |"
+    first = markdown_escaping.as_text(for_people(results.targets[0]))
+    yield f"| | members | fastest other | speed of {first} |"
     yield "|---|---:|---|---:|"
     for table in tables(results):
         for cell, name in {row.cell: row.name for row in table.rows}.items():
@@ -325,7 +327,7 @@ def _against_the_fastest(results: Results) -> Iterator[str]:
                 what = f"{name}: {results.speed_figure(cell)}" if cell.rate else name
                 ratio = f"{speed.inverse()}{_bound(results, cell, other)}"
                 cells = (what, str(cell.nodes), for_people(other), ratio)
-                yield f"| {' | '.join(map(markdown_text.as_text, cells))} |"
+                yield f"| {' | '.join(map(markdown_escaping.as_text, cells))} |"
 
 
 def head(name: str) -> str:

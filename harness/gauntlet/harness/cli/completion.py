@@ -87,8 +87,8 @@ def toxiproxies(_incomplete: str) -> Words:
 
 def loads(incomplete: str) -> Words:
     """Returns the completions for the next benchmark load in a comma-separated list."""
+    from gauntlet.harness.bench.admin_operations import TIMED
     from gauntlet.harness.bench.loads import LOADS
-    from gauntlet.harness.bench.timed_operations import TIMED
 
     before, comma, _ = incomplete.rpartition(",")
     return [(f"{before}{comma}{name}", load.about()) for name, load in (LOADS | TIMED).items()]

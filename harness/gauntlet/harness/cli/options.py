@@ -9,7 +9,7 @@ from functools import partial
 from typing import Any
 
 from gauntlet.harness.cli import completion
-from gauntlet.harness.cli.help import option
+from gauntlet.harness.cli.click_classes import option
 from gauntlet.harness.cli.option_types import Duration
 from gauntlet.harness.cli.settings import F as F
 from gauntlet.harness.plan import DEFAULT, MUTANTS, Plan

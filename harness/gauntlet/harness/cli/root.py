@@ -15,11 +15,11 @@ from importlib import import_module
 import click
 from click.core import ParameterSource
 from click.exceptions import NoArgsIsHelpError
-from gauntlet.harness.cli.help import COMPLETE, PROGRAM, Group, fail
+from gauntlet.harness.cli.click_classes import COMPLETE, PROGRAM, Group, fail
 from gauntlet.harness.cli.short_help import COMMANDS
 from gauntlet.harness.cli.suggestions import unknown_option
 from gauntlet.harness.engine.exception_summary import in_a_line
-from gauntlet.harness.settings.config import read_config
+from gauntlet.harness.settings.pyproject_table import read_config
 from gauntlet.harness.tools.failure_exit_code import failure_code
 from gauntlet.harness.tools.interrupt import EXIT_CODE
 

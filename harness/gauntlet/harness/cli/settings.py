@@ -10,12 +10,11 @@ from typing import Any, Final, TypeVar
 import click
 from click.core import ParameterSource
 from gauntlet.harness.cli import ignored_options
-from gauntlet.harness.cli.help import option
+from gauntlet.harness.cli.click_classes import option
 from gauntlet.harness.cli.text_layout import folded, say, width_of
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.plan import Plan, for_applications
 from gauntlet.harness.settings.applicability import why_superfluous, why_unused
-from gauntlet.harness.settings.config import Config, path_from, read_config
 from gauntlet.harness.settings.option_declaration import Scope
 from gauntlet.harness.settings.options import OPTIONS, Options, names_in, option_of
 from gauntlet.harness.settings.project import (
@@ -26,6 +25,7 @@ from gauntlet.harness.settings.project import (
     target_variable,
     unread_pytest_targets,
 )
+from gauntlet.harness.settings.pyproject_table import Config, path_from, read_config
 from gauntlet.harness.settings.resolve import EXCLUDED, Resolved, Setting, Source, resolve
 from gauntlet.harness.settings.target_spec import TargetSpec
 

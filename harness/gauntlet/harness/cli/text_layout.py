@@ -14,8 +14,8 @@ from itertools import pairwise
 from typing import IO
 
 from gauntlet.harness.errors import printable
-from gauntlet.harness.text.folding import folded as folded
-from gauntlet.harness.text.folding import near as near
+from gauntlet.harness.text.line_wrapping import folded as folded
+from gauntlet.harness.text.line_wrapping import near as near
 from gauntlet.harness.text.redaction import redact
 
 WIDEST = 100  # columns; longer lines are hard to read

@@ -35,7 +35,7 @@ from gauntlet.harness.settings.external_limits import (
 )
 from gauntlet.harness.targets.base import Target, TargetError
 from gauntlet.harness.targets.external.examination.survey import NO_SPACE_REMEDY
-from gauntlet.harness.targets.external.session import Session
+from gauntlet.harness.targets.external.unrecorded_client import Session
 from gauntlet.harness.tools.tasks import ended, shielded
 
 MEASURED_EVERY: Final = 1.0  # seconds

@@ -15,8 +15,8 @@ from gauntlet.harness.client import EtcdClient
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.settings.external_limits import chosen_prefix
 from gauntlet.harness.settings.target_spec import TargetSpec
-from gauntlet.harness.targets.external.session import Session
-from gauntlet.harness.targets.foreign_member import not_offered
+from gauntlet.harness.targets.external.unrecorded_client import Session
+from gauntlet.harness.targets.grpc_only_member import not_offered
 from gauntlet.workloads.client import compare, delete, get
 from gauntlet.workloads.workload import together
 

@@ -20,8 +20,8 @@ from gauntlet.api.messages import mvccpb
 from gauntlet.harness.errors import counted
 from gauntlet.harness.settings.external_limits import ALLOW_USED_PREFIX, chosen_prefix
 from gauntlet.harness.targets.base import TargetError
-from gauntlet.harness.targets.external.session import Session
-from gauntlet.harness.targets.foreign_member import not_offered
+from gauntlet.harness.targets.external.unrecorded_client import Session
+from gauntlet.harness.targets.grpc_only_member import not_offered
 
 SAMPLE: Final = 200  # keys that are listed of a range
 PAGES: Final = 20  # requests to get past the keys of runs

@@ -22,7 +22,7 @@ from gauntlet.api.messages import mvccpb
 from gauntlet.harness.confinement.guard import lease_ids
 from gauntlet.harness.settings.external_limits import RUN, chosen_prefix
 from gauntlet.harness.targets.base import TargetError
-from gauntlet.harness.targets.external.session import Session
+from gauntlet.harness.targets.external.unrecorded_client import Session
 from gauntlet.workloads.client import compare, get, put
 
 LOOK_SECONDS: Final = 0.5

@@ -19,7 +19,7 @@ from gauntlet.harness.records.examination import Severity, in_a_line
 from gauntlet.harness.settings.external_limits import MIB, Terms
 from gauntlet.harness.targets.base import Member, Target, TargetError
 from gauntlet.harness.targets.external.examination.survey import NO_SPACE_REMEDY, examine
-from gauntlet.harness.targets.external.session import Session
+from gauntlet.harness.targets.external.unrecorded_client import Session
 from gauntlet.harness.targets.provision import attach
 
 CEILING: Final = 0.8

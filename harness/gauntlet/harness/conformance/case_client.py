@@ -26,7 +26,7 @@ from gauntlet.harness.conformance.normalise import Normaliser
 from gauntlet.harness.errors import counted
 from gauntlet.harness.settings.target_spec import Version
 from gauntlet.harness.targets.base import TargetError
-from gauntlet.harness.targets.foreign_member import not_offered
+from gauntlet.harness.targets.grpc_only_member import not_offered
 from gauntlet.harness.transport import http as http1
 from gauntlet.harness.transport.http import HttpAnswer, HttpCall
 from gauntlet.harness.transport.tls import Tls

@@ -36,11 +36,12 @@ from gauntlet.harness.conformance.case_client import Place
 from gauntlet.harness.conformance.expect import NotPossible
 from gauntlet.harness.conformance.external_needs import Obstacles, obstacle_among, probe_https
 from gauntlet.harness.known_bugs.table import BY_REFERENCE
+from gauntlet.harness.settings.etcd_settings_parser import command_of, read_settings
 from gauntlet.harness.settings.external_limits import Terms, new_run_prefix, probe_key
-from gauntlet.harness.settings.member_settings import command_of, read_settings
 from gauntlet.harness.settings.options import Options
 from gauntlet.harness.settings.target_spec import Kind, TargetSpec, Version
 from gauntlet.harness.targets import Target
+from gauntlet.harness.targets.authenticated_connection import UnrecordedUser, UserConnection
 from gauntlet.harness.targets.base import MemberDied, TargetError, TargetSpecError, examination_of
 from gauntlet.harness.targets.deadlines import deadlines_of
 from gauntlet.harness.targets.external.examination.survey import harm_of_auth_status
@@ -48,7 +49,6 @@ from gauntlet.harness.targets.external.is_etcd import identified_versions
 from gauntlet.harness.targets.instrumented_etcd.coverage import SAVED_SECONDS, Coverage, collect
 from gauntlet.harness.targets.needs import Needs as ClusterNeeds
 from gauntlet.harness.targets.provision import lacks, provide
-from gauntlet.harness.targets.user_connection import UnrecordedUser, UserConnection
 from gauntlet.harness.tools.machine_load import require_posix
 from gauntlet.harness.transport import http as http1
 from gauntlet.workloads.logins import LOGIN_SECONDS

@@ -18,7 +18,7 @@ from gauntlet.harness.conformance.case_client import Talk
 from gauntlet.harness.conformance.cases.kubernetes import objects, remove, unchanged, update
 from gauntlet.harness.conformance.expect import Mismatch, expect, expect_that
 from gauntlet.harness.settings.target_spec import Version
-from gauntlet.harness.targets.foreign_member import not_offered
+from gauntlet.harness.targets.grpc_only_member import not_offered
 from gauntlet.workloads.client import PATHS
 from gauntlet.workloads.workload import together
 

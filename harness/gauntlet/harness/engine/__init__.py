@@ -20,8 +20,8 @@ Layers, each of which imports only those below it:
 - progress: what a run shows of itself while it goes on
 - recorder, exception_summary: the run's clock and its history file; an exception in one line
 
-The liveness trials and the audit share liveness/trials.py, which retries a failed request while it measures
-whether the machine is slow. analysis/liveness.py judges the result.
+The liveness trials and the audit share liveness/post_fault_trials.py, which retries a failed request while it
+measures whether the machine is slow. analysis/liveness.py judges the result.
 
 A long run is recorded in epochs, parts that are checked in other processes while the load goes on. A short
 run has one epoch. At a boundary, steps/epoch_boundaries.py begins the next epoch with the pending calls,

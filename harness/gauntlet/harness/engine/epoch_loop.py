@@ -21,9 +21,9 @@ from gauntlet.harness.engine.planning.prepare import PreparedRun, fitted
 from gauntlet.harness.engine.planning.unsuitable_faults import BYPASSED
 from gauntlet.harness.engine.play import play
 from gauntlet.harness.engine.progress import Observer, Stop, Stopped, View
+from gauntlet.harness.engine.recording.cluster_journal import Journal
 from gauntlet.harness.engine.recording.epoch_files import Epoch, Epochs
 from gauntlet.harness.engine.recording.epoch_files import NewLogs as NewLogs
-from gauntlet.harness.engine.recording.journal import Journal
 from gauntlet.harness.engine.recording.run_directory import schedule_fields
 from gauntlet.harness.known_bugs.table import LASTING
 from gauntlet.harness.records.rundir import INTERRUPTED, SPOILED_BY, RunDirectory

@@ -19,11 +19,11 @@ from gauntlet.harness.engine.load.workloads import Load
 from gauntlet.harness.engine.planning.prepare import PreparedRun
 from gauntlet.harness.engine.progress import Stop
 from gauntlet.harness.engine.recorder import Recorder, RunClock
+from gauntlet.harness.engine.recording.cluster_journal import Journal
 from gauntlet.harness.engine.recording.epoch_carryover import Carry
-from gauntlet.harness.engine.recording.journal import Journal
 from gauntlet.harness.faults.fault import FaultContext
 from gauntlet.harness.faults.injection.schedule import Schedule
-from gauntlet.harness.faults.observers.members import MemberObserver
+from gauntlet.harness.faults.observers.status_poller import MemberObserver
 from gauntlet.workloads.client import Client
 
 

@@ -19,7 +19,7 @@ from gauntlet.harness.engine.nemesis.scripted import Script, Scripted
 from gauntlet.harness.engine.planning.nemesis_choice import NemesisKind
 from gauntlet.harness.engine.planning.prepare import PreparedRun
 from gauntlet.harness.engine.progress import Stop, Stopped
-from gauntlet.harness.engine.recording.journal import Journal
+from gauntlet.harness.engine.recording.cluster_journal import Journal
 from gauntlet.harness.engine.recording.run_directory import disk_is_full
 from gauntlet.harness.engine.steps.connect import MembersDiffer, connect
 from gauntlet.harness.engine.steps.final_checks import FinalChecks

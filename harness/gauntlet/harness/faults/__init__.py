@@ -27,7 +27,7 @@ Layers, each of which imports only those below it:
 - fault: the base class
 - observers: who leads, and who responds
 - declaration, member_roles: what the engine may know of a fault; `leader` and `follower`
-- link_use, recording_protocols: whether members used a broken link; the writers of records
+- link_traffic_check, injector_interfaces: whether members used a broken link; what the injector is given
 """
 
 from gauntlet.checkers.environment.effects import Effect
@@ -36,7 +36,7 @@ from gauntlet.harness.faults.command import Command
 from gauntlet.harness.faults.fault import Fault, FaultContext, Refused
 from gauntlet.harness.faults.injection.schedule import Schedule
 from gauntlet.harness.faults.observers.leader import LeaderObserver
-from gauntlet.harness.faults.planning.plan import FaultPlan, Phase, PlannedFault, make_plan
+from gauntlet.harness.faults.planning.plan_generator import FaultPlan, Phase, PlannedFault, make_plan
 from gauntlet.harness.faults.registry import FaultSpecError, known_faults, parse_faults
 
 __all__ = [

@@ -16,7 +16,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 
 from gauntlet.harness.faults.fault import FaultContext, observer_of
-from gauntlet.harness.faults.observers.members import view_of
+from gauntlet.harness.faults.observers.status_poller import view_of
 from gauntlet.harness.targets.external.examination.member_status import Sighting, StartTimes
 
 

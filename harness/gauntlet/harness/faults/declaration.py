@@ -77,7 +77,7 @@ class Declaration:
     sharp: bool = False
     """Whether the fault is the slight delay of one member that lets probe requests expose short races.
 
-    See faults/planning/sharp_phases.py.
+    See faults/planning/stale_read_phases.py.
     """
     when_idle: Mapping[str, Any] = field(default_factory=dict)
     """Values that replace the fault's randomly chosen parameters while no client writes. For example, a power

@@ -45,7 +45,7 @@ if TYPE_CHECKING:
     from gauntlet.harness.application.connection_faults import Gate
     from gauntlet.harness.application.process import Copy
     from gauntlet.harness.application.trigger_context import Moments
-    from gauntlet.harness.faults.observers.members import MemberObserver
+    from gauntlet.harness.faults.observers.status_poller import MemberObserver
     from gauntlet.workloads.client import Client
 
 LEADER_SECONDS: Final = 3.0  # until somebody leads, where no leader has ever been seen

@@ -17,11 +17,11 @@ from typing import Final
 
 from gauntlet.harness.errors import printable
 from gauntlet.harness.faults.fault import Fault, FaultContext, Refused, as_meant, observer_of
-from gauntlet.harness.faults.observers.members import view_of
+from gauntlet.harness.faults.observers.status_poller import view_of
 from gauntlet.harness.records.examination import UNSEEN_VOTERS, ListedMember
 from gauntlet.harness.targets.base import examination_of
 from gauntlet.harness.targets.external.examination.member_status import listed_members, unconnected
-from gauntlet.harness.targets.state import state_of
+from gauntlet.harness.targets.private_state import state_of
 
 PATIENCE_SECONDS: Final = 4.0  # for an election, or for a member that is just coming back
 ALLOW: Final = "--allow-quorum-loss (in pytest: --gauntlet-allow-quorum-loss)"

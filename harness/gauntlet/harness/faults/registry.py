@@ -13,7 +13,7 @@ from gauntlet.harness.faults.kinds import (
     admin,
     application,
     disaster_recovery,
-    failpoints,
+    driven_failpoints,
     legacy,
     machine,
     network,
@@ -23,7 +23,7 @@ from gauntlet.harness.faults.kinds import (
 )
 from gauntlet.harness.faults.kinds.leaderless import Leaderless
 from gauntlet.harness.faults.kinds.traffic_triggered import TRIGGERED, Triggered
-from gauntlet.harness.faults.kinds.triggered_outages import OUTAGES
+from gauntlet.harness.faults.kinds.traffic_triggered_outages import OUTAGES
 from gauntlet.harness.tools.cache import ToolError
 
 GROUP = "gauntlet.faults"  # of entry points
@@ -35,7 +35,7 @@ BUILT_IN: tuple[type[Fault], ...] = (
     *(network.ClientCut, network.ClientMute, network.ClientLatency, network.ClientBandwidth),
     *(network.ClientSlice, network.ClientReset, network.ClientFlap, packet_loss.ClientPacketLoss),
     *(process.Kill, process.Pause, process.Restart, process.Upgrade, process.Downgrade),
-    *(failpoints.CrashAt, failpoints.CrashInRecovery, failpoints.SleepAt),
+    *(driven_failpoints.CrashAt, driven_failpoints.CrashInRecovery, driven_failpoints.SleepAt),
     snapshot_recovery.SnapshotRecovery,
     *(machine.Power, machine.FailingDisk, machine.SlowDisk, machine.StalledDisk),
     *(machine.StalledDatabase, machine.BitFlip, machine.TornFile, machine.LostDisk, machine.Clock),

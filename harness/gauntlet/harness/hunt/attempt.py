@@ -26,7 +26,7 @@ from gauntlet.harness.engine.exception_summary import TRACEBACK, in_a_line
 from gauntlet.harness.engine.progress import Observer, Stop
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.faults import Command
-from gauntlet.harness.faults.planning.plan import SECOND_TURN
+from gauntlet.harness.faults.planning.plan_generator import SECOND_TURN
 from gauntlet.harness.hunt.properties import guarantees_of, linearizability_bugs, states_of
 from gauntlet.harness.hunt.symptoms import (
     COMMAND,

@@ -12,9 +12,9 @@ import msgspec
 from gauntlet.harness.analysis.planned_checks import planned
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.hunt.attempt import Outcome
+from gauntlet.harness.hunt.bug_report import REPORT
 from gauntlet.harness.hunt.directory import FINDING, read_finding
 from gauntlet.harness.hunt.draw import found_programs
-from gauntlet.harness.hunt.report import REPORT
 from gauntlet.harness.hunt.symptoms import Symptom
 from gauntlet.harness.hunt.try_other_etcd import Has, Repeatable, Tried, measured
 from gauntlet.harness.hunt.workers import Workers

@@ -29,11 +29,11 @@ from gauntlet.harness.analysis.many_runs_verdict import all_caveats
 from gauntlet.harness.errors import HarnessError, counted
 from gauntlet.harness.hunt.application_notes import notes_of
 from gauntlet.harness.hunt.attempt import Outcome, tested_in
+from gauntlet.harness.hunt.bug_report import REPORT
 from gauntlet.harness.hunt.episode_statistics import Table
 from gauntlet.harness.hunt.findings import Finding, Findings, counts, hunt_series
-from gauntlet.harness.hunt.patch_steering import Steering
+from gauntlet.harness.hunt.patch_reachability import Steering
 from gauntlet.harness.hunt.properties import GUARANTEES
-from gauntlet.harness.hunt.report import REPORT
 from gauntlet.harness.hunt.reproducer_writer import MEMBERS
 from gauntlet.harness.hunt.summary import verdict_clauses
 from gauntlet.harness.hunt.symptoms import GRAVE, Symptom
@@ -41,11 +41,11 @@ from gauntlet.harness.plan import Plan, describe_target, option_of, redacted_val
 from gauntlet.harness.records.format_versions import HUNT_FORMAT
 from gauntlet.harness.records.run_listing import HUNT_FILE, RunSummary
 from gauntlet.harness.records.rundir import FAILED, LineWriter, write_lines
-from gauntlet.harness.report.html import chip, fold, numbers, sentence, table, text
+from gauntlet.harness.report.html_elements import chip, fold, numbers, sentence, table, text
 from gauntlet.harness.report.index import link, write_index
-from gauntlet.harness.report.markdown_text import page_of
+from gauntlet.harness.report.markdown_escaping import page_of
+from gauntlet.harness.targets.instrumented_etcd.changed_code import Patch
 from gauntlet.harness.targets.instrumented_etcd.coverage import Profile
-from gauntlet.harness.targets.instrumented_etcd.patch import Patch
 from gauntlet.harness.text.target_names import for_people
 from porcupine.files import only_utf8, plain_or_gzip, read_document, read_lines
 from porcupine.search import Verdict

@@ -17,27 +17,27 @@ from itertools import combinations
 from random import Random
 from typing import Any, Final
 
-from gauntlet.harness.engine.planning.episode_stimuli import faults_named
+from gauntlet.harness.engine.planning.episode_validation import faults_named
 from gauntlet.harness.engine.planning.epochs import count_epochs
 from gauntlet.harness.engine.planning.unsuitable_faults import lacks_by_plan, why_in_vain
-from gauntlet.harness.engine.recording.cluster_facts import is_script
+from gauntlet.harness.engine.recording.facts_before_load import is_script
 from gauntlet.harness.faults import known_faults, make_plan, parse_faults
 from gauntlet.harness.faults.declaration import declaration_of
 from gauntlet.harness.faults.kinds.snapshot_recovery import SnapshotRecovery
-from gauntlet.harness.faults.kinds.triggered_outages import OUTAGES
+from gauntlet.harness.faults.kinds.traffic_triggered_outages import OUTAGES
 from gauntlet.harness.faults.planning.episode import Episode
 from gauntlet.harness.faults.registry import TRAFFIC
 from gauntlet.harness.faults.shell.faults import BY_SHELL
 from gauntlet.harness.plan import DEFAULT, NO_WORKLOAD, SIMULATED, Plan
+from gauntlet.harness.settings.etcd_settings_parser import PlannedSettings, parse_flags
 from gauntlet.harness.settings.instrumentation import drawn_delays
-from gauntlet.harness.settings.member_settings import PlannedSettings, parse_flags
 from gauntlet.harness.settings.options import Options
 from gauntlet.harness.settings.store_profile import read_profile
 from gauntlet.harness.settings.target_spec import TargetSpec
 from gauntlet.harness.targets import Target
 from gauntlet.harness.targets.base import FAILPOINTS, TargetSpecError
 from gauntlet.harness.targets.local.member_flags import ANY_PORT, HTTP_URLS
-from gauntlet.harness.targets.local.programs import Program, programs_of, respelled
+from gauntlet.harness.targets.local.member_programs import Program, programs_of, respelled
 from gauntlet.harness.targets.provision import provide, target_options
 from gauntlet.workloads.registry import BUILT_IN, MIXED, find
 from gauntlet.workloads.sizes import Sizes

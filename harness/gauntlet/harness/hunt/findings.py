@@ -32,7 +32,7 @@ from gauntlet.harness.hunt.attempt import Outcome, tested_in
 from gauntlet.harness.hunt.properties import PropertyCounts
 from gauntlet.harness.hunt.symptoms import DAMAGE, GRAVE, Symptom
 from gauntlet.harness.known_bugs.table import BY_REFERENCE, KNOWN_BUGS, SPOILING, KnownBug
-from gauntlet.harness.targets.local.programs import releases_used
+from gauntlet.harness.targets.local.member_programs import releases_used
 from porcupine.search import Verdict
 
 FREQUENT = 3  # runs of a finding, after which it is known what comes with it

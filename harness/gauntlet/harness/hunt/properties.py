@@ -10,7 +10,7 @@ from typing import Any, Final
 from gauntlet.checkers.properties import APPLICATION, Property
 from gauntlet.checkers.registry import CHECKERS
 from gauntlet.checkers.verdict import CheckResult
-from gauntlet.harness.analysis.member_checks import MEMBER_CHECKS
+from gauntlet.harness.analysis.cluster_checks import MEMBER_CHECKS
 from gauntlet.harness.errors import counted
 from gauntlet.harness.records.properties import PropertyResult, State
 

@@ -16,9 +16,9 @@ from typing import Any, Final
 
 from gauntlet.api.messages.plain import filled
 from gauntlet.harness.errors import printable
-from gauntlet.harness.hunt import reproducer_code
+from gauntlet.harness.hunt import reproducer_template
 from gauntlet.harness.hunt.findings import Finding
-from gauntlet.harness.hunt.request_replay import INFO, Bench, Sent, Shown, fewest, requests
+from gauntlet.harness.hunt.shrink_requests import INFO, Bench, Sent, Shown, fewest, requests
 from gauntlet.harness.hunt.symptoms import FINDINGS
 from gauntlet.harness.records.rundir import RunDirectory, write_lines
 from gauntlet.harness.targets import TargetError
@@ -92,7 +92,7 @@ async def _shows(path: Path, bench: Bench) -> bool:
         finally:
             await child.stop(grace=0.0)
         # Python's own exit code, for a script that does not start, is 1 as well.
-        return code == 1 and tail(log, 1) == [reproducer_code.SHOWN]
+        return code == 1 and tail(log, 1) == [reproducer_template.SHOWN]
 
 
 def _answered_wrongly(shown: Shown) -> bool:
@@ -106,10 +106,10 @@ def _answered_wrongly(shown: Shown) -> bool:
 
 
 def script(finding: Finding, sent: Sequence[Sent], shown: Shown) -> Iterator[str]:
-    """Yields the text of the reproducer script: its constants, then the code of reproducer_code.py."""
+    """Yields the text of the reproducer script: its constants, then the code of reproducer_template.py."""
     infos = [INFO[each.rpc] for each in sent]
     schema = "\n".join(_schema([each.request for each in sent], [info.response for info in infos]))
-    known = reproducer_code.classes(schema)
+    known = reproducer_template.classes(schema)
 
     def words(message: Message) -> str:
         there = known[message.DESCRIPTOR.name].FromString(message.SerializeToString())
@@ -119,13 +119,13 @@ def script(finding: Finding, sent: Sequence[Sent], shown: Shown) -> Iterator[str
         if "error" in line:
             return f"{line['error']['code']}: {line['error']['message']}"
         answer = filled(INFO[line["rpc"]].response, line["response"])
-        return reproducer_code.words(known[answer.DESCRIPTOR.name].FromString(answer.SerializeToString()))
+        return reproducer_template.words(known[answer.DESCRIPTOR.name].FromString(answer.SerializeToString()))
 
     streamed = [line for line in shown.lines if "stream" in line and "response" in line]
     wrong = "\n".join(map(answered, streamed or shown.lines[-1:]))
     if shown.ended:
-        wrong = reproducer_code.GONE
-    source = Path(reproducer_code.__file__).read_text(encoding="utf-8")
+        wrong = reproducer_template.GONE
+    source = Path(reproducer_template.__file__).read_text(encoding="utf-8")
     imports = source[source.index("from __future__") : source.index("MESSAGES = ")]
     title = _in_docstring(f"{finding.example.plan.redacted().target}, {finding.title}")
     about = "\n".join(map(_in_docstring, textwrap.wrap(str(shown.about["text"]), 100)))
@@ -147,7 +147,7 @@ Exit codes: 0 not reproduced, 1 reproduced, 2 it could not be tried.
         names = ", ".join(map(repr, (info.path, *kinds)))
         yield f"    ({names}, {_literal(words(each.request))}, {each.stream or 0}),\n"
     yield f"]\nWRONG = {_literal(wrong)}\nWHY = {str(shown.about['text'])!r}\n"
-    yield f"GONE = {reproducer_code.GONE!r}\nSHOWN = {reproducer_code.SHOWN!r}\n"
+    yield f"GONE = {reproducer_template.GONE!r}\nSHOWN = {reproducer_template.SHOWN!r}\n"
     yield source.partition(_MARK)[2]
 
 

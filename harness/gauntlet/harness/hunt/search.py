@@ -13,10 +13,10 @@ from pathlib import Path
 from typing import Final
 
 from gauntlet.harness.hunt.attempt import Outcome
+from gauntlet.harness.hunt.bug_report import REPORT
 from gauntlet.harness.hunt.directory import HuntDirectory
 from gauntlet.harness.hunt.draw import commanded
 from gauntlet.harness.hunt.findings import Finding, Findings
-from gauntlet.harness.hunt.report import REPORT
 from gauntlet.harness.hunt.shrink import Repeats, showing, shrink
 from gauntlet.harness.hunt.symptoms import DAMAGE
 from gauntlet.harness.hunt.workers import Workers

@@ -33,10 +33,10 @@ from gauntlet.harness.hunt.draw import (
 from gauntlet.harness.hunt.episode_choice import Aim
 from gauntlet.harness.hunt.episode_statistics import Table
 from gauntlet.harness.hunt.findings import counts
-from gauntlet.harness.hunt.patch_steering import Steering
+from gauntlet.harness.hunt.patch_episodes import SteeredAim
+from gauntlet.harness.hunt.patch_reachability import Steering
 from gauntlet.harness.hunt.search import Search, every
 from gauntlet.harness.hunt.simulate import warm_up
-from gauntlet.harness.hunt.steered_episodes import SteeredAim
 from gauntlet.harness.hunt.upgrades import has_an_upgrade, release_to_begin_on, with_an_upgrade
 from gauntlet.harness.hunt.workers import Workers, WorkersLost
 from gauntlet.harness.hunt.write_budget import Budget
@@ -44,8 +44,8 @@ from gauntlet.harness.plan import Plan
 from gauntlet.harness.records.rundir import RUNS
 from gauntlet.harness.settings.external_limits import MIB, disposable_warning
 from gauntlet.harness.targets.instrumented_etcd.build import can_build
+from gauntlet.harness.targets.instrumented_etcd.changed_code import Patch
 from gauntlet.harness.targets.instrumented_etcd.coverage import find_covdata
-from gauntlet.harness.targets.instrumented_etcd.patch import Patch
 from gauntlet.harness.text.target_names import for_people
 from gauntlet.harness.tools.cache import ToolError
 from gauntlet.harness.tools.interrupt import answered_by

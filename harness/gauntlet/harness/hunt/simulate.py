@@ -25,7 +25,10 @@ from gauntlet.harness.report import write_report
 from gauntlet.harness.run import default_directory
 from gauntlet.harness.settings.store_profile import read_profile
 from gauntlet.harness.tools.machine_load import require_posix
-from gauntlet.harness.tools.signal_errors import cancelled_by_signal_errors, interrupted_by_signal_errors
+from gauntlet.harness.tools.signal_handler_exceptions import (
+    cancelled_by_signal_errors,
+    interrupted_by_signal_errors,
+)
 from gauntlet.workloads.registry import UnknownWorkload
 
 

@@ -33,7 +33,7 @@ from gauntlet.harness.hunt.symptoms import Symptom
 from gauntlet.harness.hunt.workers import Workers
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.settings.target_spec import TargetSpec
-from gauntlet.harness.targets.local.programs import flags_in, releases_used, respelled
+from gauntlet.harness.targets.local.member_programs import flags_in, releases_used, respelled
 from gauntlet.harness.tools.cache import ToolError, ask
 
 MISS: Final = 0.01

@@ -26,8 +26,8 @@ from typing import Any, Final, Self, TypeVar
 
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.hunt.attempt import Outcome, outcome_of
+from gauntlet.harness.hunt.bug_report import write_report
 from gauntlet.harness.hunt.findings import Finding
-from gauntlet.harness.hunt.report import write_report
 from gauntlet.harness.hunt.reproducer_writer import MEMBERS, write_script
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.targets.base import PATIENCE

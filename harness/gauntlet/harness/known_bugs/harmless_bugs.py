@@ -19,7 +19,7 @@ from gauntlet.checkers.timeline.known import known_store
 from gauntlet.harness.known_bugs import symptoms
 from gauntlet.harness.known_bugs.entry import KnownBug, Occasion
 from gauntlet.harness.known_bugs.preconditions import got_a_snapshot
-from gauntlet.harness.settings.member_settings import DEAD_STREAM_SECONDS
+from gauntlet.harness.settings.etcd_settings_parser import DEAD_STREAM_SECONDS
 from porcupine.history import Operation
 
 ENDLESS_TTL: Final = (

@@ -14,7 +14,7 @@ from gauntlet.checkers.codes import Code
 from gauntlet.checkers.environment.effects import Effect
 from gauntlet.checkers.etcd import calls as c
 from gauntlet.harness.known_bugs import lagging_leader, preconditions, requests_to_avoid, symptoms, triggers
-from gauntlet.harness.known_bugs.disk_bugs import DAMAGED_LENGTH_BUG, LOST_RENAME_BUG
+from gauntlet.harness.known_bugs.disk_bug_names import DAMAGED_LENGTH_BUG, LOST_RENAME_BUG
 from gauntlet.harness.known_bugs.entry import KnownBug as KnownBug
 from gauntlet.harness.known_bugs.harmless_bugs import ODDITIES
 

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 from gauntlet.harness.plugin.attempt import Attempt, folder_of, settings_of
-from gauntlet.harness.plugin.repeat import Seeds
+from gauntlet.harness.plugin.seeds_and_rerun import Seeds
 from gauntlet.harness.settings.pytest_layers import for_test
 from gauntlet.harness.settings.resolve import Resolved
 from gauntlet.harness.testing import ClusterUnderTest

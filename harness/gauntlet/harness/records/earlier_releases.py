@@ -13,8 +13,13 @@ from typing import Any, Final
 
 from gauntlet.checkers.facts import UNKNOWN, Facts
 from gauntlet.harness.records.format_versions import FIELD
-from gauntlet.harness.settings.member_facts import cluster_facts, flags_for_users, member_facts, visibility_of
-from gauntlet.harness.settings.member_settings import PlannedSettings, parse_flags, read_settings
+from gauntlet.harness.settings.etcd_settings_parser import PlannedSettings, parse_flags, read_settings
+from gauntlet.harness.settings.facts_for_checks import (
+    cluster_facts,
+    flags_for_users,
+    member_facts,
+    visibility_of,
+)
 from gauntlet.harness.settings.target_spec import Kind, TargetSpec
 
 CHECKS: Final = ("linearizable", "revisions", "etcd")  # of its only workload, register

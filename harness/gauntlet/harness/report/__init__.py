@@ -2,6 +2,6 @@
 
 from __future__ import annotations
 
-from gauntlet.harness.report.write import write_report
+from gauntlet.harness.report.html_report import write_report
 
 __all__ = ["write_report"]

@@ -6,7 +6,7 @@ from __future__ import annotations
 
 from gauntlet.checkers.cost import in_words
 from gauntlet.harness.report.chart_data import Record, RunFiles
-from gauntlet.harness.report.html import text
+from gauntlet.harness.report.html_elements import text
 
 cost = in_words
 

@@ -19,7 +19,7 @@ from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.records.pytest_attempts import FAILED, PASSED, Listing, by_test
 from gauntlet.harness.records.run_listing import HUNT_FILE, RunSummary
 from gauntlet.harness.records.rundir import RunDirectory, RunDirectoryError, write_lines
-from gauntlet.harness.report.html import chip, text
+from gauntlet.harness.report.html_elements import chip, text
 from gauntlet.harness.report.page_frame import document, fill
 from gauntlet.harness.report.page_sentences import clock
 from gauntlet.harness.report.trends import Point, trends

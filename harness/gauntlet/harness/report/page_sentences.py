@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from gauntlet.harness.records.schema import Results
 from gauntlet.harness.report.chart_data import COUNTED_NS, RunFiles
-from gauntlet.harness.report.html import sentence
+from gauntlet.harness.report.html_elements import sentence
 from gauntlet.harness.report.properties import pass_words
 from gauntlet.harness.report.summary import Checked, Summary, summarize
 

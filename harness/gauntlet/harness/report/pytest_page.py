@@ -10,7 +10,7 @@ from typing import Final
 from gauntlet.harness.records.pytest_attempts import FAILED, PAGE, PASSED, RecordedTest
 from gauntlet.harness.records.run_listing import RunSummary, summary
 from gauntlet.harness.records.rundir import RunDirectory, write_lines
-from gauntlet.harness.report.html import chip, sentence, table, text
+from gauntlet.harness.report.html_elements import chip, sentence, table, text
 from gauntlet.harness.report.index import colour_of, link
 from gauntlet.harness.report.page_frame import document
 from gauntlet.harness.report.page_sentences import clock

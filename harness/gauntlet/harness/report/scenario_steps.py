@@ -11,12 +11,17 @@ from itertools import groupby
 from typing import Final
 
 from gauntlet.harness.errors import counted, printable
-from gauntlet.harness.faults.kinds.resize import AddLearner, AddMember, PromoteMember, RemoveMember
-from gauntlet.harness.faults.kinds.stopped_member import KillMember, StopMember
+from gauntlet.harness.faults.kinds.permanent_membership_changes import (
+    AddLearner,
+    AddMember,
+    PromoteMember,
+    RemoveMember,
+)
+from gauntlet.harness.faults.kinds.stop_member import KillMember, StopMember
 from gauntlet.harness.records.pytest_attempts import Step
 from gauntlet.harness.records.schema import FaultRecord, ScenarioRecord
 from gauntlet.harness.report.chart_data import RunFiles
-from gauntlet.harness.report.html import table, text
+from gauntlet.harness.report.html_elements import table, text
 from gauntlet.harness.text.redaction import redact
 from gauntlet.workloads.client import READS
 from msgspec.structs import replace

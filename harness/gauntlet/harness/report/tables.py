@@ -15,8 +15,8 @@ from gauntlet.checkers.guarantees import listed
 from gauntlet.checkers.properties import MEANINGS
 from gauntlet.checkers.registry import CHECKERS
 from gauntlet.checkers.verdict import CheckResult
+from gauntlet.harness.analysis.cluster_checks import MEMBER_CHECKS
 from gauntlet.harness.analysis.liveness import recovery_seconds
-from gauntlet.harness.analysis.member_checks import MEMBER_CHECKS
 from gauntlet.harness.analysis.properties import properties_of
 from gauntlet.harness.errors import counted
 from gauntlet.harness.plan import NO_WORKLOAD, UNLIMITED
@@ -25,9 +25,9 @@ from gauntlet.harness.records.properties import State
 from gauntlet.harness.records.schema import FaultRecord
 from gauntlet.harness.report.chart_data import OUTCOMES, RunFiles
 from gauntlet.harness.report.explanations import cost
-from gauntlet.harness.report.html import chip, facts, fold, table, text
-from gauntlet.harness.report.page_head import link, log_lines
+from gauntlet.harness.report.html_elements import chip, facts, fold, table, text
 from gauntlet.harness.report.page_sentences import clock, machine_facts, seconds, summary
+from gauntlet.harness.report.verdict_banner import link, log_lines
 from gauntlet.harness.targets.external.examination import table as examination_table
 
 MOST_FAULTS = 400

@@ -7,7 +7,7 @@ from typing import Final
 
 from gauntlet.harness.report.details import Row
 from gauntlet.harness.report.summary import Summary
-from gauntlet.harness.text.folding import folded
+from gauntlet.harness.text.line_wrapping import folded
 
 LABEL: Final = 13  # columns before what a row says
 

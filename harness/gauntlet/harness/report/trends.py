@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple
 
-from gauntlet.harness.report.html import text
+from gauntlet.harness.report.html_elements import text
 
 MEASURES: Final = (
     ("ok_per_second", "successful operations", "/s"),

@@ -9,7 +9,7 @@ from typing import Any, Self, cast
 from gauntlet.harness.errors import ScenarioError
 from gauntlet.harness.faults.declaration import declaration_of
 from gauntlet.harness.faults.fault import Fault, Refused
-from gauntlet.harness.faults.kinds.gofail import Failpoint
+from gauntlet.harness.faults.kinds.failpoint_arming import Failpoint
 from gauntlet.harness.faults.kinds.process import until_it_serves
 from gauntlet.harness.faults.planning.request import FaultRequest
 from gauntlet.harness.scenario.session import Session

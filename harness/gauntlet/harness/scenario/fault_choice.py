@@ -12,7 +12,7 @@ from gauntlet.harness.errors import ScenarioError, unknown
 from gauntlet.harness.faults.declaration import Declaration, declaration_of, is_built_in
 from gauntlet.harness.faults.fault import APPLICATION, Fault, Refused, RunContext
 from gauntlet.harness.faults.kinds.application import AppCut, NamedClientCut
-from gauntlet.harness.faults.kinds.gofail import Failpoint, PanicFailpoint, Terms
+from gauntlet.harness.faults.kinds.failpoint_arming import Failpoint, PanicFailpoint, Terms
 from gauntlet.harness.faults.kinds.leaderless import Leaderless
 from gauntlet.harness.faults.kinds.network import LinkFault
 from gauntlet.harness.faults.kinds.toxic import ClientToxic, PeerToxic

@@ -5,8 +5,13 @@ from __future__ import annotations
 from gauntlet.harness.errors import ScenarioError
 from gauntlet.harness.faults.declaration import declaration_of
 from gauntlet.harness.faults.fault import Fault
-from gauntlet.harness.faults.kinds.gofail import Failpoint
-from gauntlet.harness.faults.kinds.resize import AddLearner, AddMember, PromoteMember, RemoveMember
+from gauntlet.harness.faults.kinds.failpoint_arming import Failpoint
+from gauntlet.harness.faults.kinds.permanent_membership_changes import (
+    AddLearner,
+    AddMember,
+    PromoteMember,
+    RemoveMember,
+)
 from gauntlet.harness.faults.planning.request import FaultRequest
 from gauntlet.harness.scenario.fault_block import begin, end
 from gauntlet.harness.scenario.session import Session

@@ -116,7 +116,7 @@ class Option(NamedTuple):
 
         Raises ValueError with a message to print after the option's name.
         """
-        from gauntlet.harness.settings.config import seconds
+        from gauntlet.harness.settings.pyproject_table import seconds
 
         if self.is_repeated:
             return split_lists(texts) if self.commas else tuple(texts)

@@ -15,7 +15,9 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
-from gauntlet.harness.settings.config import (
+from gauntlet.harness.settings.option_declaration import Option, Paths, Scope
+from gauntlet.harness.settings.options import OPTIONS, names_in
+from gauntlet.harness.settings.pyproject_table import (
     FILE,
     TABLE,
     Config,
@@ -26,8 +28,6 @@ from gauntlet.harness.settings.config import (
     read_toml,
     shown,
 )
-from gauntlet.harness.settings.option_declaration import Option, Paths, Scope
-from gauntlet.harness.settings.options import OPTIONS, names_in
 from gauntlet.harness.settings.resolve import Setting, Source
 from gauntlet.harness.settings.target_spec import Kind, TargetSpec
 

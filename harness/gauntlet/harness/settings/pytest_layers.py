@@ -15,7 +15,6 @@ from pathlib import Path
 from typing import Any, Final
 
 import pytest
-from gauntlet.harness.settings.config import Config, ConfigError, read_config, shown
 from gauntlet.harness.settings.external_limits import Terms
 from gauntlet.harness.settings.option_declaration import ONLY_THE_LAST, Option, Paths, Scope, as_given
 from gauntlet.harness.settings.options import OPTIONS, names_in
@@ -35,6 +34,7 @@ from gauntlet.harness.settings.project import (
     unread_pytest_target,
     unread_pytest_targets,
 )
+from gauntlet.harness.settings.pyproject_table import Config, ConfigError, read_config, shown
 from gauntlet.harness.settings.pytest_options import (
     PLAN_OPTIONS,
     PYTEST_OPTIONS,

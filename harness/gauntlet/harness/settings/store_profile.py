@@ -23,8 +23,8 @@ from typing import Final, NamedTuple, TypeVar
 import msgspec
 from gauntlet.checkers.traits import MEANINGS, Trait
 from gauntlet.harness.errors import unknown
-from gauntlet.harness.settings.config import ConfigError, read_toml
 from gauntlet.harness.settings.options import Options
+from gauntlet.harness.settings.pyproject_table import ConfigError, read_toml
 
 AnyOptions = TypeVar("AnyOptions", bound=Options)
 

@@ -11,7 +11,7 @@ from functools import cache
 from typing import Final, NamedTuple
 
 from gauntlet.harness.errors import unknown
-from gauntlet.harness.settings.target_features import Features
+from gauntlet.harness.settings.features_by_target_kind import Features
 from gauntlet.harness.settings.user_targets import accepted_options, registered_targets, split_own_target
 
 # What `etcd:3.6` stands for: the newest patch releases that Gauntlet follows.

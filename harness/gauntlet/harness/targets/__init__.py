@@ -29,12 +29,12 @@ Layers, each of which imports only those below it:
 - user_targets, deadlines: a user's own classes; how long to wait for a cluster
 - current_members, snapshot_restore: follows changes of the membership; restores all members
 - base, needs: the class `Target`; what faults and workloads need of one
-- links, foreign_member: the proxied connections; a member that is known only by its API
+- links, grpc_only_member: the proxied connections; a member that is known only by its API
 - member, capabilities: the class `Member`; which faults a target supports
 - member_parts: a member's process, disk and clock
 - network, instrumented_etcd: the switchboard and packet loss; builds etcd with hooks
 - health, metrics, failpoints, goroutine_trap: what a member can be asked beside its API
-- user_connection, state, errors: unrecorded calls as a user; the harness's private state; exceptions
+- authenticated_connection, private_state, errors: unrecorded calls as a user; our own state; exceptions
 """
 
 from importlib import import_module

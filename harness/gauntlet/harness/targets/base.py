@@ -12,8 +12,8 @@ from pathlib import Path
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Protocol, Self
 
+from gauntlet.harness.settings.etcd_settings_parser import experimental_settings, without_settings
 from gauntlet.harness.settings.external_limits import PREFIX
-from gauntlet.harness.settings.member_settings import experimental_settings, without_settings
 from gauntlet.harness.settings.target_spec import Kind, TargetSpec
 from gauntlet.harness.targets.capabilities import (
     ALL_CAPABILITIES,
@@ -53,7 +53,7 @@ from gauntlet.harness.targets.member_parts import (
     declared_parts,
 )
 from gauntlet.harness.targets.member_parts import DiskCounts as DiskCounts
-from gauntlet.harness.targets.state import state_of
+from gauntlet.harness.targets.private_state import state_of
 from gauntlet.harness.text.member_log import crash_excerpt
 from gauntlet.harness.tools.ports import PortPool
 from gauntlet.harness.transport.tls import Tls

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from typing import Final, NamedTuple
 
-from gauntlet.harness.settings.member_settings import DEAD_STREAM_SECONDS, parse_flags
+from gauntlet.harness.settings.etcd_settings_parser import DEAD_STREAM_SECONDS, parse_flags
 from gauntlet.harness.settings.options import Options
 from gauntlet.harness.settings.target_spec import TargetSpec
 from gauntlet.harness.settings.validators import for_member
 from gauntlet.harness.targets.base import Target
-from gauntlet.harness.targets.state import state_of
+from gauntlet.harness.targets.private_state import state_of
 
 START_SECONDS: Final = 60.0
 RECOVERY_SECONDS = 30.0

@@ -12,7 +12,7 @@ from gauntlet.harness.targets.local.cluster import LocalCluster
 from gauntlet.harness.targets.local.command_target import CommandCluster
 from gauntlet.harness.targets.local.containers import ContainerCluster
 from gauntlet.harness.targets.local.etcd_proxies import ProxiedTarget
-from gauntlet.harness.targets.local.programs import programs_of
+from gauntlet.harness.targets.local.member_programs import programs_of
 from gauntlet.harness.targets.user_targets import create_own_target
 from gauntlet.harness.text.redaction import remember_arguments
 

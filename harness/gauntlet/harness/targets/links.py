@@ -36,8 +36,8 @@ from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, TypeVar
 
 from gauntlet.harness.errors import HarnessError
-from gauntlet.harness.targets.network.switchboard_client import LinkCount, SwitchboardClient
-from gauntlet.harness.toxiproxy.adapter import (
+from gauntlet.harness.targets.network.peer_switchboard_client import LinkCount, SwitchboardClient
+from gauntlet.harness.toxiproxy.client import (
     PROMPT_SECONDS,
     ProxyState,
     Toxiproxy,

@@ -17,9 +17,7 @@ from typing import Any, Final
 from gauntlet.harness.errors import counted
 from gauntlet.harness.plan import PlanError
 from gauntlet.harness.settings.applicability import why_target_ignores
-from gauntlet.harness.settings.external_limits import Terms
-from gauntlet.harness.settings.instrumentation import NONE
-from gauntlet.harness.settings.member_settings import (
+from gauntlet.harness.settings.etcd_settings_parser import (
     MemberSettings,
     command_of,
     experimental_settings,
@@ -28,6 +26,8 @@ from gauntlet.harness.settings.member_settings import (
     same_value,
     without_settings,
 )
+from gauntlet.harness.settings.external_limits import Terms
+from gauntlet.harness.settings.instrumentation import NONE
 from gauntlet.harness.settings.options import OPTIONS, Options
 from gauntlet.harness.settings.target_spec import TargetSpec
 from gauntlet.harness.settings.validators import for_member

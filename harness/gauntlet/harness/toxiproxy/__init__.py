@@ -4,7 +4,7 @@ server = await start_toxiproxy("auto", log=path)     # auto | real | embedded | 
 api = Toxiproxy("127.0.0.1", 8474)                   # validates first, reads back after; every call blocks
 """
 
-from gauntlet.harness.toxiproxy.adapter import (
+from gauntlet.harness.toxiproxy.client import (
     ProxyState,
     StateMismatch,
     ToxicState,

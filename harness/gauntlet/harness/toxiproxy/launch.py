@@ -23,7 +23,7 @@ from gauntlet.harness.tools.find import OLDEST_TOXIPROXY, find_toxiproxy
 from gauntlet.harness.tools.ports import PortPool
 from gauntlet.harness.tools.python import python_command
 from gauntlet.harness.tools.spawn import Child, spawn, tail
-from gauntlet.harness.toxiproxy.adapter import (
+from gauntlet.harness.toxiproxy.client import (
     Toxiproxy,
     ToxiproxyError,
     ToxiproxyRefused,

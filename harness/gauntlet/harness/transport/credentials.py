@@ -21,7 +21,7 @@ from pathlib import Path
 from typing import Final, Self
 
 from gauntlet.harness.errors import HarnessError, unknown
-from gauntlet.harness.settings.config import path_from, read_toml
+from gauntlet.harness.settings.pyproject_table import path_from, read_toml
 from gauntlet.harness.text.redaction import remember
 from gauntlet.harness.transport.tls import Tls
 

@@ -10,11 +10,11 @@ from collections import Counter
 from collections.abc import Callable, Collection
 from pathlib import Path
 
-from gauntlet.harness.known_bugs.disk_bugs import DAMAGED_LENGTH_BUG, LOST_RENAME_BUG
+from gauntlet.harness.known_bugs.disk_bug_names import DAMAGED_LENGTH_BUG, LOST_RENAME_BUG
+from gauntlet.harness.settings.etcd_settings_parser import parse_flags, read_settings
 from gauntlet.harness.settings.instrumentation import delay_environment
-from gauntlet.harness.settings.member_settings import parse_flags, read_settings
 from gauntlet.harness.targets.base import TargetOptions
-from gauntlet.harness.targets.local.programs import Program, as_spelled, flags_in, respelled
+from gauntlet.harness.targets.local.member_programs import Program, as_spelled, flags_in, respelled
 from gauntlet.harness.targets.local.rejected_join import ATTEMPT_LINES, was_turned_away
 from gauntlet.harness.targets.local.short_raft_log import short_log
 from gauntlet.harness.targets.machine.data_files import Damage, data_of, flip_bit

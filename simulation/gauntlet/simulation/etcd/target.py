@@ -15,7 +15,7 @@ from gauntlet.harness.targets.base import (
     TargetSpecError,
 )
 from gauntlet.harness.targets.instrumented_etcd.build import Binary
-from gauntlet.harness.targets.local.programs import Program, check_together, programs_of, successor
+from gauntlet.harness.targets.local.member_programs import Program, check_together, programs_of, successor
 from gauntlet.simulation.cluster import Cluster
 from gauntlet.simulation.etcd.life import EtcdLife
 from gauntlet.simulation.etcd.member import EtcdDisk, EtcdMember, EtcdProcess

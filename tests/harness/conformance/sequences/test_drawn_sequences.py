@@ -11,8 +11,8 @@ import pytest
 from gauntlet.harness.conformance import numbered_sequences
 from gauntlet.harness.conformance.sequences import builder, draw, option_pairs
 from gauntlet.harness.conformance.sequences.compare import _ranges_in
-from gauntlet.harness.conformance.sequences.drawn_names import Names
 from gauntlet.harness.conformance.sequences.pairs import Pairs, share_played
+from gauntlet.harness.conformance.sequences.random_values import Names
 from gauntlet.harness.conformance.sequences.search import Search
 from gauntlet.harness.conformance.sequences.state_changes import CHANGES
 from gauntlet.harness.conformance.sequences.steps import (

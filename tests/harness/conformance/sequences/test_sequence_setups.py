@@ -7,8 +7,8 @@ from random import Random
 
 import pytest
 from gauntlet.api import errors
-from gauntlet.harness.conformance.sequences import builder, draw, member_setups
-from gauntlet.harness.conformance.sequences.health_pages import contradicts
+from gauntlet.harness.conformance.sequences import builder, draw, random_member_flags
+from gauntlet.harness.conformance.sequences.health_alarm_check import contradicts
 from gauntlet.harness.conformance.sequences.search import Search
 from gauntlet.harness.conformance.sequences.steps import (
     Audit,
@@ -29,7 +29,7 @@ from gauntlet.harness.conformance.sequences.target_abilities import Abilities
 from gauntlet.harness.engine.liveness.trial_clients import Trials
 from gauntlet.harness.faults.kinds import disaster_recovery
 from gauntlet.harness.hunt.draw import CONFIG_FILE, HTTP_PORT, SETUPS, drawn, settable
-from gauntlet.harness.settings.etcd_releases import is_since
+from gauntlet.harness.settings.backport_check import is_since
 from gauntlet.harness.transport import gateway
 from gauntlet.reference.services.cluster import ClusterService
 
@@ -64,7 +64,7 @@ def test_setups_and_later_flags_are_drawn_within_their_rules():
     abilities = replace(Abilities.of(["reference"]), settings=lambda: settings)
     base = script_of([Audit()], 3, flags=("--snapshot-count=10",), faults_are_drawn=True)
     scripts = [
-        member_setups.with_settings(replace(base, transport=transport), abilities, Random(seed))
+        random_member_flags.with_settings(replace(base, transport=transport), abilities, Random(seed))
         for transport in Transport
         for seed in range(60)
     ]

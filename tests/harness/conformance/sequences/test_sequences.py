@@ -15,9 +15,9 @@ from gauntlet.harness.conformance import cases
 from gauntlet.harness.conformance.case import REGISTRY, SEQUENCES
 from gauntlet.harness.conformance.runner import Status, run_suite
 from gauntlet.harness.conformance.sequences import draw, option_pairs, search
-from gauntlet.harness.conformance.sequences.drawn_names import Names
 from gauntlet.harness.conformance.sequences.pairs import Pairs
 from gauntlet.harness.conformance.sequences.player import Player
+from gauntlet.harness.conformance.sequences.random_values import Names
 from gauntlet.harness.conformance.sequences.search import Search
 from gauntlet.harness.conformance.sequences.shrink import OutOfTime, shrink
 from gauntlet.harness.conformance.sequences.single_run import Trial

@@ -7,7 +7,7 @@ from random import Random
 from types import SimpleNamespace
 
 import pytest
-from gauntlet.harness.conformance.sequences import builder, cluster_version, upgrades
+from gauntlet.harness.conformance.sequences import builder, storage_version_check, upgrades
 from gauntlet.harness.conformance.sequences.pairs import Pairs
 from gauntlet.harness.conformance.sequences.search import Search
 from gauntlet.harness.conformance.sequences.state_changes import CHANGES
@@ -97,13 +97,15 @@ def test_only_a_single_etcd_is_upgraded(targets):
     ],
 )
 def test_members_store_their_data_for_the_oldest_release(running, stored, vacant, is_wrong, monkeypatch):
-    monkeypatch.setattr(cluster_version, "AGREED_SECONDS", 0)
+    monkeypatch.setattr(storage_version_check, "AGREED_SECONDS", 0)
     members = {f"m{number}": SimpleNamespace(version=version) for number, version in enumerate(running)}
 
     async def ask(_rpc, member):
         return SimpleNamespace(members=[*members, *range(vacant)], storageVersion=stored[int(member[1])])
 
-    complaint = asyncio.run(cluster_version.wrong_storage_version(SimpleNamespace(members=members), ask))
+    complaint = asyncio.run(
+        storage_version_check.wrong_storage_version(SimpleNamespace(members=members), ask)
+    )
     assert ("m1 still has the storage version" in complaint) == is_wrong
 
 

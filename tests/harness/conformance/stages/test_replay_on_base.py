@@ -24,9 +24,9 @@ from gauntlet.harness.hunt.findings import Findings
 from gauntlet.harness.hunt.symptoms import DAMAGE, Symptom
 from gauntlet.harness.hunt.workers import Workers
 from gauntlet.harness.plan import Plan
-from gauntlet.harness.targets.instrumented_etcd.base import export_base
+from gauntlet.harness.targets.instrumented_etcd.base_commit_source import export_base
+from gauntlet.harness.targets.instrumented_etcd.changed_code import Patch
 from gauntlet.harness.targets.instrumented_etcd.coverage import Coverage, Profile
-from gauntlet.harness.targets.instrumented_etcd.patch import Patch
 from gauntlet.harness.tools.cache import ToolError
 from porcupine.search import Verdict
 

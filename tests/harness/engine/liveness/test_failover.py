@@ -9,12 +9,12 @@ from pathlib import Path
 import psutil
 import pytest
 from gauntlet.harness.cli.terminal.result import body, headline
-from gauntlet.harness.engine.liveness.failover import FailoverWatch
+from gauntlet.harness.engine.liveness.failover_check import FailoverWatch
 from gauntlet.harness.engine.planning.prepare import prepare
 from gauntlet.harness.faults.kinds.network import Isolate
 from gauntlet.harness.faults.kinds.process import Kill
-from gauntlet.harness.faults.planning.failover import HOLDING
-from gauntlet.harness.faults.planning.plan import FailoverFault
+from gauntlet.harness.faults.planning.ensure_failover import HOLDING
+from gauntlet.harness.faults.planning.plan_generator import FailoverFault
 from gauntlet.harness.records.schema import faults_of, members_of
 from gauntlet.harness.testing import ClusterUnderTest, HarnessError, Plan, RunFailed, Settings, run_once
 from gauntlet.reference.node import Node

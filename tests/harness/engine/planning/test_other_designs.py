@@ -7,7 +7,7 @@ import pytest
 from gauntlet.api.errors import Code, RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.cli.terminal.result import body
-from gauntlet.harness.engine.liveness import failover
+from gauntlet.harness.engine.liveness import failover_check
 from gauntlet.harness.engine.planning.prepare import prepare
 from gauntlet.harness.faults import parse_faults
 from gauntlet.harness.faults.declaration import Assumption, declaration_of
@@ -178,9 +178,9 @@ def test_a_store_like_etcd_that_has_no_leader_is_not_taken_for_one_without(monke
 @pytest.fixture
 def silent_quorum(monkeypatch):
     async def ask(*_arguments):
-        return failover._Outcome.SILENT
+        return failover_check._Outcome.SILENT
 
-    monkeypatch.setattr(failover.FailoverWatch, "_ask", ask)
+    monkeypatch.setattr(failover_check.FailoverWatch, "_ask", ask)
 
 
 @pytest.fixture

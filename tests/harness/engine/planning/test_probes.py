@@ -14,12 +14,12 @@ from gauntlet.harness.engine.planning import fault_choice, probe_choice
 from gauntlet.harness.engine.planning.prepare import prepare
 from gauntlet.harness.engine.progress import LOAD, Observer, Stop
 from gauntlet.harness.faults import known_faults
-from gauntlet.harness.faults.planning.plan import sharp_faults
+from gauntlet.harness.faults.planning.plan_generator import sharp_faults
 from gauntlet.harness.judge import read_run
 from gauntlet.harness.records.schema import faults_of, members_of, sharp_phases_of
 from gauntlet.harness.run import conclude, record
 from gauntlet.harness.testing import ClusterUnderTest, Plan, Settings, run_once
-from gauntlet.harness.tools.event_loop import Runner
+from gauntlet.harness.tools.event_loop_runner import Runner
 from gauntlet.workloads import Workload, step
 
 LIGHT = {"target": "simulated", "workload": "lease", "clients": 2, "rate": 10, "seed": 1}

@@ -19,7 +19,7 @@ from gauntlet.harness.faults import FaultContext, FaultPlan, Phase, PlannedFault
 from gauntlet.harness.faults.kinds.network import ClientCut, ClientMute, ClientReset
 from gauntlet.harness.targets import NETWORK, Target, TargetOptions
 from gauntlet.harness.targets.links import CLIENT, Links
-from gauntlet.harness.toxiproxy.adapter import ProxyState, ToxicState, ToxiproxyRefused
+from gauntlet.harness.toxiproxy.client import ProxyState, ToxicState, ToxiproxyRefused
 
 Run = Callable[[Coroutine[Any, Any, None]], None]
 

@@ -9,7 +9,7 @@ from gauntlet.harness.engine.recorder import RunClock
 from gauntlet.harness.faults import FaultContext, FaultPlan, Phase, PlannedFault, Schedule
 from gauntlet.harness.faults.fault import Fault
 from gauntlet.harness.faults.kinds.process import Restart, Upgrade
-from gauntlet.harness.faults.planning.plan import overhead_of
+from gauntlet.harness.faults.planning.plan_generator import overhead_of
 from gauntlet.harness.plan import Plan
 from gauntlet.simulation.net import Conditions, Network
 from gauntlet.simulation.running_loop import VirtualTime

@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 from gauntlet.harness.faults import FaultContext, FaultPlan, Phase, PlannedFault, Schedule, known_faults
 from gauntlet.harness.targets import Target, TargetError, TargetOptions, create_target
-from gauntlet.harness.toxiproxy.adapter import ToxiproxyRefused
+from gauntlet.harness.toxiproxy.client import ToxiproxyRefused
 from gauntlet.simulation.options import Options
 from gauntlet.simulation.target import SimulatedTarget
 

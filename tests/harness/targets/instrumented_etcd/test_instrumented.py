@@ -13,8 +13,8 @@ from gauntlet.harness.hunt.draw import drawn, with_seed
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.targets.instrumented_etcd import overlay
 from gauntlet.harness.targets.instrumented_etcd.build import Build, Go
+from gauntlet.harness.targets.instrumented_etcd.changed_code import NO_PROOF, Patch
 from gauntlet.harness.targets.instrumented_etcd.coverage import Profile
-from gauntlet.harness.targets.instrumented_etcd.patch import NO_PROOF, Patch
 from gauntlet.harness.tools.cache import ToolError
 
 

@@ -3,8 +3,8 @@
 import subprocess
 
 import pytest
+from gauntlet.harness.targets.instrumented_etcd.changed_code import Distance, Patch
 from gauntlet.harness.targets.instrumented_etcd.coverage import Profile
-from gauntlet.harness.targets.instrumented_etcd.patch import Distance, Patch
 
 STORE = "server/store/store.go"
 SOURCES = {

@@ -7,7 +7,7 @@ import subprocess
 import psutil
 import pytest
 import yaml
-from gauntlet.harness.settings.member_settings import variable_of
+from gauntlet.harness.settings.etcd_settings_parser import variable_of
 from gauntlet.harness.targets import TargetOptions, create_target
 from gauntlet.harness.targets.errors import TargetSpecError
 from gauntlet.harness.targets.local.config_file import WITHOUT_A_KEY, merged_config

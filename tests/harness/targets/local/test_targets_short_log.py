@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from gauntlet.harness.settings.member_settings import read_settings
+from gauntlet.harness.settings.etcd_settings_parser import read_settings
 from gauntlet.harness.targets.local.short_raft_log import short_log
 
 COUNT, KEPT = "ETCD_SNAPSHOT_COUNT", "ETCD_SNAPSHOT_CATCHUP_ENTRIES"

@@ -10,7 +10,7 @@ from gauntlet.harness.hunt import upgrades
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.settings.target_spec import NEWEST, TargetSpec
 from gauntlet.harness.targets.local import upgrade_path
-from gauntlet.harness.targets.local.programs import programs_of
+from gauntlet.harness.targets.local.member_programs import programs_of
 from gauntlet.harness.targets.local.upgrade_path import age_order, previous_release, version_of
 from gauntlet.harness.targets.provision import target_options
 from gauntlet.harness.tools.cache import ToolError

@@ -17,8 +17,8 @@ from unittest.mock import Mock, patch
 
 import psutil
 import pytest
+from gauntlet.harness.targets.network.peer_switchboard_client import SwitchboardClient, SwitchboardError
 from gauntlet.harness.targets.network.socket_owner import DialerLookup
-from gauntlet.harness.targets.network.switchboard_client import SwitchboardClient, SwitchboardError
 from gauntlet.harness.tools.ports import PortPool
 
 Run = Callable[[Coroutine[Any, Any, None]], None]

@@ -12,13 +12,13 @@ from typing import TYPE_CHECKING, Any
 
 import click
 from click.core import ParameterSource
-from gauntlet.harness.bench.intervals import LEAST_ROUNDS
+from gauntlet.harness.bench.confidence_intervals import LEAST_ROUNDS
 from gauntlet.harness.bench.plan import AUTO, LONG, NONE, BenchPlan, split_target
 from gauntlet.harness.bench.plan import option as option_of
 from gauntlet.harness.cli import completion, settings
+from gauntlet.harness.cli.click_classes import command, option
 from gauntlet.harness.cli.commands.lists import Entry, show
 from gauntlet.harness.cli.completion import offer
-from gauntlet.harness.cli.help import command, option
 from gauntlet.harness.cli.option_types import Duration, a_file, an_output_file, joined
 from gauntlet.harness.cli.options import TERMS, F, cluster, load, output, plan_options, result_as_json
 from gauntlet.harness.cli.terminal.status_line import StatusLine
@@ -209,19 +209,19 @@ def bench(
     undecided.
     """
     import msgspec
+    from gauntlet.harness.bench.admin_operations import TIMED
     from gauntlet.harness.bench.as_json import as_json as for_programs
     from gauntlet.harness.bench.background_activities import ACTIVITIES
     from gauntlet.harness.bench.baseline import required_cells, sensitivity, turns_of
     from gauntlet.harness.bench.beside_option import NAMED_LOADS
     from gauntlet.harness.bench.cells import check_loads
-    from gauntlet.harness.bench.compare import Comparison
     from gauntlet.harness.bench.conclusion import undecided
     from gauntlet.harness.bench.loads import LOADS
     from gauntlet.harness.bench.page import as_html
     from gauntlet.harness.bench.results import Results
+    from gauntlet.harness.bench.run_rounds import Comparison
     from gauntlet.harness.bench.tables import as_markdown
     from gauntlet.harness.bench.terminal import as_text
-    from gauntlet.harness.bench.timed_operations import TIMED
     from gauntlet.harness.tools.tasks import run_until_interrupted
     from gauntlet.harness.tools.watchdog import scratch
 

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 import click
-from gauntlet.harness.cli.help import command, option
+from gauntlet.harness.cli.click_classes import command, option
 from gauntlet.harness.cli.option_types import a_file
 from gauntlet.harness.cli.options import result_as_json
 from gauntlet.harness.cli.text_layout import say

@@ -16,8 +16,8 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 import click
 from gauntlet.harness.cli import completion
+from gauntlet.harness.cli.click_classes import command, option
 from gauntlet.harness.cli.completion import offer
-from gauntlet.harness.cli.help import command, option
 from gauntlet.harness.cli.option_types import Duration, a_file, an_output_file, at_least_one
 from gauntlet.harness.cli.options import as_json
 from gauntlet.harness.cli.text_layout import folded, width_of
@@ -149,7 +149,7 @@ def check(
     Exit codes: 0 valid, 1 invalid, 2 unknown, 3 it could not be checked.
     """
     from gauntlet.harness.analysis import saved_histories
-    from gauntlet.harness.cli.help import fail
+    from gauntlet.harness.cli.click_classes import fail
     from porcupine.escape import printable
     from porcupine.kernel import VARIABLE, choose
     from porcupine.loading import Options
@@ -484,7 +484,7 @@ def _undecided(history: Saved, judged: Judged) -> list[str]:
 
 def _write_html(path: Path, history: Saved, judged: Judged, results: dict[str, Any]) -> None:
     """Writes the HTML report: porcupine's own page if porcupine did the search, else the page for runs."""
-    from gauntlet.harness.report.write import write_page
+    from gauntlet.harness.report.html_report import write_page
 
     try:
         if judged.result is not None:

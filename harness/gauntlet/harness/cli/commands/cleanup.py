@@ -9,8 +9,8 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from gauntlet.harness.cli import settings
+from gauntlet.harness.cli.click_classes import command
 from gauntlet.harness.cli.external_cluster import attach_to
-from gauntlet.harness.cli.help import command
 from gauntlet.harness.cli.options import cluster, plan_options, result_as_json
 from gauntlet.harness.cli.terminal.as_json import print_json
 from gauntlet.harness.errors import HarnessError, printable
@@ -82,7 +82,7 @@ async def _remove(
 
     from gauntlet.harness.confinement.cleanup import existing, remove
     from gauntlet.harness.confinement.run_marker import markers, unmarked_runs
-    from gauntlet.harness.targets.external.session import Session
+    from gauntlet.harness.targets.external.unrecorded_client import Session
 
     runs: dict[str, dict[str, int]] = {}
     async with aclosing(Session(cluster)) as session:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import click
 from click.shell_completion import get_completion_class
-from gauntlet.harness.cli.help import COMPLETE, PROGRAM, OneOf, command
+from gauntlet.harness.cli.click_classes import COMPLETE, PROGRAM, OneOf, command
 
 
 @command("completion")

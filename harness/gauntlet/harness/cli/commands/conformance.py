@@ -13,8 +13,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from gauntlet.harness.cli import completion, ignored_options, settings
+from gauntlet.harness.cli.click_classes import PRINTED, command, option
 from gauntlet.harness.cli.completion import offer
-from gauntlet.harness.cli.help import PRINTED, command, option
 from gauntlet.harness.cli.option_types import Duration, an_output_file, at_least_one, split
 from gauntlet.harness.cli.options import TERMS, plan_options
 from gauntlet.harness.cli.terminal.as_json import as_json_text, print_json
@@ -30,8 +30,8 @@ if TYPE_CHECKING:
     from gauntlet.harness.conformance.case import Case
     from gauntlet.harness.conformance.sequences.search import Search
     from gauntlet.harness.settings.store_profile import Profile
+    from gauntlet.harness.targets.instrumented_etcd.changed_code import Patch
     from gauntlet.harness.targets.instrumented_etcd.coverage import Coverage
-    from gauntlet.harness.targets.instrumented_etcd.patch import Patch
 
 _ONLY_CASES = "it is for cases, not for --random"
 
@@ -281,7 +281,7 @@ def _chosen(profile: Profile, areas: Sequence[str], globs: Sequence[str]) -> lis
 
 def _patch(since: str, target: str, against: str | None) -> Patch:
     from gauntlet.harness.targets.instrumented_etcd.build import Build
-    from gauntlet.harness.targets.instrumented_etcd.patch import Patch
+    from gauntlet.harness.targets.instrumented_etcd.changed_code import Patch
 
     checkouts = [Build(word).checkout for word in TargetSpec.parse(target).etcds]
     if against or len(checkouts) != 1 or checkouts[0] is None:

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 from gauntlet.harness.cli import settings
-from gauntlet.harness.cli.help import Wrapper, option
+from gauntlet.harness.cli.click_classes import Wrapper, option
 from gauntlet.harness.cli.option_types import Duration, an_output_folder, at_least_one
 from gauntlet.harness.cli.options import FIELDS, output, plan_options, result_as_json
 from gauntlet.harness.cli.text_layout import near, say, width_of
@@ -21,7 +21,7 @@ from gauntlet.harness.settings.resolve import Source
 from gauntlet.harness.settings.target_spec import TargetSpec
 
 if TYPE_CHECKING:
-    from gauntlet.harness.targets.instrumented_etcd.patch import Patch
+    from gauntlet.harness.targets.instrumented_etcd.changed_code import Patch
 
 
 @click.command(cls=Wrapper)
@@ -159,7 +159,7 @@ def _patch(since: str | None, target: str | None, out: Path | None) -> Patch | N
     """
     from gauntlet.harness.hunt.directory import HUNT, read_asked
     from gauntlet.harness.targets.instrumented_etcd.build import Build
-    from gauntlet.harness.targets.instrumented_etcd.patch import Patch
+    from gauntlet.harness.targets.instrumented_etcd.changed_code import Patch
 
     if out and (out / HUNT).exists():
         saved = read_asked(out)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 import click
-from gauntlet.harness.cli.help import OneOf, command, option
+from gauntlet.harness.cli.click_classes import OneOf, command, option
 from gauntlet.harness.cli.options import plan_options
 
 

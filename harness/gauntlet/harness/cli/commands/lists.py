@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from itertools import groupby
 from typing import NamedTuple
 
-from gauntlet.harness.cli.help import command
+from gauntlet.harness.cli.click_classes import command
 from gauntlet.harness.cli.options import as_json
 from gauntlet.harness.cli.text_layout import columns, folded, width_of
 from gauntlet.harness.records.format_versions import OUTPUT_FORMAT
@@ -91,7 +91,7 @@ def workloads(as_json: bool) -> int:
 def checks(as_json: bool) -> int:
     """List the checks for runs and saved histories."""
     from gauntlet.checkers.registry import CHECKERS, installed
-    from gauntlet.harness.analysis.member_checks import MEMBER_CHECKS
+    from gauntlet.harness.analysis.cluster_checks import MEMBER_CHECKS
     from gauntlet.harness.analysis.saved_histories import CHECKS, OBJECTS, SEARCHED
     from porcupine.kernel import choose
     from porcupine.models import MODELS

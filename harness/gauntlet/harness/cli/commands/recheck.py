@@ -6,7 +6,7 @@ from dataclasses import replace
 from pathlib import Path
 
 import click
-from gauntlet.harness.cli.help import command
+from gauntlet.harness.cli.click_classes import command
 from gauntlet.harness.cli.option_types import a_file
 from gauntlet.harness.cli.options import plan_options, result_as_json, verbose
 from gauntlet.harness.errors import HarnessError

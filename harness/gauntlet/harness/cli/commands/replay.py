@@ -5,8 +5,8 @@ from __future__ import annotations
 from pathlib import Path
 
 import click
+from gauntlet.harness.cli.click_classes import command, option
 from gauntlet.harness.cli.commands.simulate import dump_option, run_one
-from gauntlet.harness.cli.help import command, option
 from gauntlet.harness.cli.option_types import a_file, an_output_folder
 from gauntlet.harness.cli.options import output, result_as_json, verbose
 from gauntlet.harness.errors import HarnessError

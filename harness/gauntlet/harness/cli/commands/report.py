@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 import click
-from gauntlet.harness.cli.help import command
+from gauntlet.harness.cli.click_classes import command
 from gauntlet.harness.cli.option_types import a_file
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.records.rundir import RUNS, RunDirectory

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 from gauntlet.harness.cli import settings
-from gauntlet.harness.cli.help import Wrapper
+from gauntlet.harness.cli.click_classes import Wrapper
 from gauntlet.harness.cli.option_types import an_output_folder
 from gauntlet.harness.cli.options import (
     FIELDS,
@@ -29,7 +29,7 @@ from gauntlet.harness.records.rundir import RunDirectory
 from gauntlet.harness.tools.interrupt import answered_by, leave
 
 if TYPE_CHECKING:
-    from gauntlet.harness.cli.terminal.live_page import LivePage
+    from gauntlet.harness.cli.terminal.web_ui_progress import LivePage
     from gauntlet.harness.engine.progress import Observer
 
 
@@ -82,8 +82,8 @@ def run_with(
     plan = settings.make_plan(values, settings.resolve_command(settings.typed(values)))
     if not (ui or ui_listen):
         return execute(plan, out, verbose, as_json)
-    from gauntlet.harness.cli.terminal.live_page import live_page
     from gauntlet.harness.cli.terminal.serve_ui import wait_for_interrupt
+    from gauntlet.harness.cli.terminal.web_ui_progress import live_page
 
     said = sys.stderr if as_json else sys.stdout
     with live_page(plan, ui_listen or "0") as page:

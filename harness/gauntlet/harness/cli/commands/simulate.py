@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 from gauntlet.harness.cli import settings, text_layout
-from gauntlet.harness.cli.help import command, option
+from gauntlet.harness.cli.click_classes import command, option
 from gauntlet.harness.cli.option_types import an_output_folder, times
 from gauntlet.harness.cli.options import FIELDS, output, plan_options, result_as_json, verbose
 from gauntlet.harness.cli.terminal.as_json import print_json

@@ -7,8 +7,8 @@ from dataclasses import asdict
 
 import click
 from gauntlet.harness.cli import completion
+from gauntlet.harness.cli.click_classes import Group
 from gauntlet.harness.cli.completion import offer
-from gauntlet.harness.cli.help import Group
 from gauntlet.harness.cli.options import as_json
 
 

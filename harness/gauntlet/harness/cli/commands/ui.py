@@ -7,7 +7,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from gauntlet.harness.cli import text_layout
-from gauntlet.harness.cli.help import command, option
+from gauntlet.harness.cli.click_classes import command, option
 from gauntlet.harness.cli.option_types import joined, split
 from gauntlet.harness.cli.options import cluster
 from gauntlet.harness.errors import HarnessError

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
+from gauntlet.harness.cli.click_classes import command
 from gauntlet.harness.cli.commands.run import run_options, run_with
-from gauntlet.harness.cli.help import command
 from gauntlet.harness.cli.options import FIELDS, plan_options
 from gauntlet.harness.plan import FOR_APPLICATIONS
 from gauntlet.harness.settings.option_declaration import Scope

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any
 
 import click
-from gauntlet.harness.cli.help import Command, Group, option
+from gauntlet.harness.cli.click_classes import Command, Group, option
 from gauntlet.harness.cli.option_types import Duration, a_file
 from gauntlet.harness.cli.options import plan_options
 

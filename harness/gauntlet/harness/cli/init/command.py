@@ -13,7 +13,6 @@ from pathlib import Path
 from gauntlet.harness.cli.init import wheel
 from gauntlet.harness.cli.init.settings import with_settings
 from gauntlet.harness.errors import HarnessError
-from gauntlet.harness.settings.config import FILE, Config, read_config
 from gauntlet.harness.settings.options import Options
 from gauntlet.harness.settings.project import (
     FAIL_UNSEEN,
@@ -24,6 +23,7 @@ from gauntlet.harness.settings.project import (
     store_of,
     unread_pytest_targets,
 )
+from gauntlet.harness.settings.pyproject_table import FILE, Config, read_config
 from gauntlet.harness.settings.resolve import Resolved
 from gauntlet.harness.settings.target_spec import Kind, TargetSpec
 from gauntlet.harness.targets.instrumented_etcd.overlay import SUPPORTED

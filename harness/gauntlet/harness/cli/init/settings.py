@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from gauntlet.harness.errors import HarnessError
-from gauntlet.harness.settings.config import FILE, TABLE, Config
+from gauntlet.harness.settings.pyproject_table import FILE, TABLE, Config
 
 _HEADER = re.compile(rf"(?m)^\ufeff?[ \t]*\[ *tool\.{TABLE} *\][^\n]*\n")
 

@@ -15,9 +15,9 @@ from gauntlet.harness.cli.text_layout import command, folded, near
 from gauntlet.harness.errors import counted
 from gauntlet.harness.hunt import summary
 from gauntlet.harness.hunt.application_notes import notes_of
+from gauntlet.harness.hunt.bug_report import REPORT
 from gauntlet.harness.hunt.directory import HuntDirectory
 from gauntlet.harness.hunt.findings import Finding, counts, exception_in, hunt_series
-from gauntlet.harness.hunt.report import REPORT
 from gauntlet.harness.hunt.search import Search
 from gauntlet.harness.records.format_versions import OUTPUT_FORMAT
 from gauntlet.harness.text.target_names import for_people

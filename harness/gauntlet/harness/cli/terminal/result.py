@@ -6,7 +6,7 @@ import json
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
-from gauntlet.harness.cli.help import fail
+from gauntlet.harness.cli.click_classes import fail
 from gauntlet.harness.cli.text_layout import command, folded, near, width_of
 from gauntlet.harness.report import properties
 from gauntlet.harness.report.details import Row, check_rows

@@ -6,7 +6,7 @@ from typing import Any, Final
 
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.messages import services
-from gauntlet.harness.conformance.sequences.drawn_names import LONG_TTL, Names
+from gauntlet.harness.conformance.sequences.random_values import LONG_TTL, Names
 from gauntlet.harness.conformance.sequences.steps import Call, Http, Step, call
 from gauntlet.harness.faults.fault import ROOT
 from gauntlet.workloads.api import RPCS

@@ -13,9 +13,9 @@ from random import Random
 from typing import Final
 
 from gauntlet.harness.conformance.sequences.arbitrary_requests import Arbitrary
-from gauntlet.harness.conformance.sequences.drawn_names import Names
-from gauntlet.harness.conformance.sequences.fault_rounds import Recoveries, Recovery, crash
 from gauntlet.harness.conformance.sequences.pairs import ROUNDS
+from gauntlet.harness.conformance.sequences.random_values import Names
+from gauntlet.harness.conformance.sequences.round_faults import Recoveries, Recovery, crash
 from gauntlet.harness.conformance.sequences.state_changes import CHANGES, Change, Changes
 from gauntlet.harness.conformance.sequences.steps import (
     Audit,

@@ -14,10 +14,10 @@ from typing import Final
 
 from gauntlet.checkers.cluster.reconfiguration import CONNECTING, HEALTH_INTERVAL
 from gauntlet.harness.conformance.sequences import large_store as large
-from gauntlet.harness.conformance.sequences import member_setups, option_pairs
+from gauntlet.harness.conformance.sequences import option_pairs, random_member_flags
 from gauntlet.harness.conformance.sequences.builder import LAX, Builder, add_round, begin_rounds, deal_changes
-from gauntlet.harness.conformance.sequences.fault_rounds import COMMIT_SECONDS, Recovery, crash
 from gauntlet.harness.conformance.sequences.pairs import Pairs
+from gauntlet.harness.conformance.sequences.round_faults import COMMIT_SECONDS, Recovery, crash
 from gauntlet.harness.conformance.sequences.state_changes import CHANGES, Change
 from gauntlet.harness.conformance.sequences.steps import (
     FIRST,
@@ -176,7 +176,7 @@ def on_any_cluster(script: Script, abilities: Abilities) -> Script:
         return script
     if not (abilities.virtual_time or abilities.settings()):  # nothing is known of the program's flags
         return script
-    return member_setups.with_settings(script, abilities, random)
+    return random_member_flags.with_settings(script, abilities, random)
 
 
 def pairs_of_options(seed: int, abilities: Abilities) -> Script:

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from random import Random
 from typing import Final
 
-from gauntlet.harness.conformance.sequences.drawn_names import LONG_TTL
+from gauntlet.harness.conformance.sequences.random_values import LONG_TTL
 from gauntlet.harness.conformance.sequences.steps import COMPACTED, NOW, Step, Wait, call, watch
 from gauntlet.workloads.client import compare, put
 

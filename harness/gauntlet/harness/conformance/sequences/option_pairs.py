@@ -11,7 +11,7 @@ from itertools import combinations, product
 from typing import Any, Final
 
 from gauntlet.api.messages import etcdserverpb as pb
-from gauntlet.harness.conformance.sequences.drawn_names import LONG_TTL, Names
+from gauntlet.harness.conformance.sequences.random_values import LONG_TTL, Names
 from gauntlet.harness.conformance.sequences.steps import COMPACTED, NOW, Call, Step, Wait, call, watch
 from gauntlet.workloads.client import compare, delete, get, put, txn
 from gauntlet.workloads.requests import INTEGERS, kind_of

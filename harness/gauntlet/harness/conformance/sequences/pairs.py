@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from random import Random
 from typing import Final, NamedTuple
 
-from gauntlet.harness.conformance.sequences.fault_rounds import rebuilds_state
+from gauntlet.harness.conformance.sequences.round_faults import rebuilds_state
 from gauntlet.harness.conformance.sequences.state_changes import CHANGES, Changes
 from gauntlet.harness.faults.registry import known_faults
 

@@ -21,16 +21,16 @@ from gauntlet.checkers.environment.effects import Effect
 from gauntlet.checkers.facts import DEFAULT_QUOTA
 from gauntlet.harness.conformance.sequences import steps
 from gauntlet.harness.conformance.sequences.clients import Callers
-from gauntlet.harness.conformance.sequences.cluster_version import wrong_storage_version
-from gauntlet.harness.conformance.sequences.drawn_names import SHORT_TTL
-from gauntlet.harness.conformance.sequences.fault_rounds import takes_away
-from gauntlet.harness.conformance.sequences.health_pages import wrong_health_page
+from gauntlet.harness.conformance.sequences.health_alarm_check import wrong_health_page
+from gauntlet.harness.conformance.sequences.random_values import SHORT_TTL
+from gauntlet.harness.conformance.sequences.round_faults import takes_away
 from gauntlet.harness.conformance.sequences.steps import LEARNER, VACANT, Script, Step, Values, resolve
+from gauntlet.harness.conformance.sequences.storage_version_check import wrong_storage_version
 from gauntlet.harness.conformance.sequences.target_abilities import changes_state
 from gauntlet.harness.engine.change_member_flags import give_flags, note_change, takes_other_flags
 from gauntlet.harness.engine.live_run import LiveRun
 from gauntlet.harness.engine.liveness.reclaimed_space import COMPACTION_SECONDS
-from gauntlet.harness.engine.recording.cluster_facts import facts_of_member
+from gauntlet.harness.engine.recording.facts_before_load import facts_of_member
 from gauntlet.harness.engine.steps.final_checks import EXPIRY_SECONDS
 from gauntlet.harness.errors import is_of_this_machine
 from gauntlet.harness.faults.fault import Fault, Refused

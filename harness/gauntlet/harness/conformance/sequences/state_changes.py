@@ -16,7 +16,7 @@ from enum import IntEnum
 from typing import Any, Final
 
 from gauntlet.api.messages import etcdserverpb as pb
-from gauntlet.harness.conformance.sequences.drawn_names import LONG_TTL, SHORT_TTL, Names
+from gauntlet.harness.conformance.sequences.random_values import LONG_TTL, SHORT_TTL, Names
 from gauntlet.harness.conformance.sequences.steps import (
     COMPACTED,
     LEARNER,

@@ -18,8 +18,8 @@ from typing import Final
 
 from gauntlet.harness.conformance.sequences.builder import Builder, add_round, begin_rounds, deal_changes
 from gauntlet.harness.conformance.sequences.draw import LONG_LOG, SHORT_LOG, on_any_cluster
-from gauntlet.harness.conformance.sequences.fault_rounds import Recovery
 from gauntlet.harness.conformance.sequences.pairs import Pairs
+from gauntlet.harness.conformance.sequences.round_faults import Recovery
 from gauntlet.harness.conformance.sequences.search import say
 from gauntlet.harness.conformance.sequences.state_changes import REMOVE_LEARNER
 from gauntlet.harness.conformance.sequences.steps import AwaitVersion, Begin, End, Entry, Lead, Script, Step

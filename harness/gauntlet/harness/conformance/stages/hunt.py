@@ -17,14 +17,14 @@ from gauntlet.harness.conformance.stages.replay_on_base import Base, Blame
 from gauntlet.harness.conformance.stages.result import Stage
 from gauntlet.harness.errors import HarnessError, counted
 from gauntlet.harness.hunt.attempt import Outcome
+from gauntlet.harness.hunt.bug_report import REPORT
 from gauntlet.harness.hunt.directory import HuntDirectory
 from gauntlet.harness.hunt.findings import Finding, Findings, exception_in
-from gauntlet.harness.hunt.report import REPORT
 from gauntlet.harness.hunt.search import every
 from gauntlet.harness.hunt.session import EVERY, hunt_for
 from gauntlet.harness.hunt.workers import Workers
 from gauntlet.harness.run import discard
-from gauntlet.harness.targets.instrumented_etcd.patch import Patch
+from gauntlet.harness.targets.instrumented_etcd.changed_code import Patch
 from gauntlet.harness.tools.tasks import ended, run_until_interrupted
 
 _LAST_RUNS: Final = 10.0  # seconds for the runs that are under way when a hunt's time is up

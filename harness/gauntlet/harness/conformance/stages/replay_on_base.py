@@ -38,9 +38,9 @@ from gauntlet.harness.hunt.try_other_etcd import Has
 from gauntlet.harness.hunt.workers import Workers
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.settings.target_spec import TargetSpec
-from gauntlet.harness.targets.instrumented_etcd.base import export_base
+from gauntlet.harness.targets.instrumented_etcd.base_commit_source import export_base
 from gauntlet.harness.targets.instrumented_etcd.build import Build, is_checkout
-from gauntlet.harness.targets.instrumented_etcd.patch import Patch
+from gauntlet.harness.targets.instrumented_etcd.changed_code import Patch
 from gauntlet.harness.tools.tasks import in_thread
 
 REPLAY_SECONDS: Final = 600.0  # for one symptom, after the build

@@ -48,8 +48,8 @@ from gauntlet.harness.report.summary import INCONCLUSIVE
 from gauntlet.harness.settings.target_spec import Kind, TargetSpec
 from gauntlet.harness.targets.capabilities import FAILPOINTS, PROGRAMS
 from gauntlet.harness.targets.instrumented_etcd.build import can_build
+from gauntlet.harness.targets.instrumented_etcd.changed_code import Patch
 from gauntlet.harness.targets.instrumented_etcd.coverage import Coverage, Profile, find_covdata
-from gauntlet.harness.targets.instrumented_etcd.patch import Patch
 from gauntlet.harness.targets.local.upgrade_path import is_upgradable, previous_release
 from gauntlet.harness.text.target_names import for_people
 from gauntlet.harness.tools.cache import ToolError

@@ -18,13 +18,13 @@ from gauntlet.api.errors import RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.engine.audit.permissions import LISTED, Guest, list_rights
 from gauntlet.harness.engine.clients.pool import ClientPool
-from gauntlet.harness.engine.liveness.history_summary import Observed
 from gauntlet.harness.engine.liveness.noop_requests import HARMLESS, NO_MEMBER, SCAN_SECONDS, expect
+from gauntlet.harness.engine.liveness.observed_state import Observed
 from gauntlet.harness.engine.liveness.service_probes import Service, Services
 from gauntlet.harness.engine.load.workloads import Load
 from gauntlet.harness.engine.planning.epochs import has_own_classes
 from gauntlet.harness.engine.planning.prepare import PreparedRun
-from gauntlet.harness.targets.foreign_member import not_offered
+from gauntlet.harness.targets.grpc_only_member import not_offered
 from gauntlet.workloads.client import Avoided, Client
 from gauntlet.workloads.registry import checks
 from gauntlet.workloads.watch_group import watching

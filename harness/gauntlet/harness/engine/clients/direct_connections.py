@@ -16,10 +16,10 @@ from gauntlet.harness.engine.clients.final_reads import READ_ATTEMPTS
 from gauntlet.harness.engine.clients.pool import ClientPool
 from gauntlet.harness.engine.clients.store_watch import StoreWatch
 from gauntlet.harness.engine.planning.prepare import PreparedRun
-from gauntlet.harness.faults.observers.members import Witness
+from gauntlet.harness.faults.observers.status_poller import Witness
 from gauntlet.harness.settings.external_limits import probe_key
+from gauntlet.harness.targets.authenticated_connection import UserConnection
 from gauntlet.harness.targets.capabilities import PROCESS
-from gauntlet.harness.targets.user_connection import UserConnection
 from gauntlet.workloads.client import ALL, Client
 
 WATCH_SECONDS: Final = 3.0  # until a member lets the store be read, so that it can be watched

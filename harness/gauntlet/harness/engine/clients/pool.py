@@ -14,7 +14,7 @@ from gauntlet.harness.application.connection_faults import Gate
 from gauntlet.harness.client import EtcdClient
 from gauntlet.harness.confinement.guard import Guard
 from gauntlet.harness.confinement.guarded_channel import guarded
-from gauntlet.harness.engine.clients.named_client import GatedConnection, NamedHistory
+from gauntlet.harness.engine.clients.client_as_application import GatedConnection, NamedHistory
 from gauntlet.harness.engine.clients.store_watch import StoreWatch
 from gauntlet.harness.engine.recorder import Recorder
 from gauntlet.harness.faults.fault import ROOT
@@ -23,7 +23,7 @@ from gauntlet.harness.plan import DEFAULT, NotPossible, Plan
 from gauntlet.harness.targets import Target, TargetError
 from gauntlet.harness.targets.base import examination_of
 from gauntlet.harness.targets.current_members import member_or_spare
-from gauntlet.harness.targets.foreign_member import not_offered
+from gauntlet.harness.targets.grpc_only_member import not_offered
 from gauntlet.harness.transport.channel import Channel, Dial
 from gauntlet.workloads.chase import PATIENCE
 from gauntlet.workloads.client import PATHS, Client, Connection

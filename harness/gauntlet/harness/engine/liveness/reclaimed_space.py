@@ -15,7 +15,7 @@ from gauntlet.api.errors import Code, RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.client import EtcdClient
 from gauntlet.harness.engine.liveness.service_probes import Service
-from gauntlet.harness.settings.member_settings import read_settings
+from gauntlet.harness.settings.etcd_settings_parser import read_settings
 from gauntlet.workloads.client import OLD_TOKEN, PATHS, Avoided, put
 
 DEFAULT_BATCH: Final = 1000  # records that etcd removes at a time

@@ -12,14 +12,14 @@ from gauntlet.checkers.facts import Facts
 from gauntlet.harness.engine.clients.direct_connections import Connections
 from gauntlet.harness.engine.clients.pool import ClientPool
 from gauntlet.harness.engine.liveness.error_remedies import Remedies
-from gauntlet.harness.engine.liveness.history_summary import Observed
+from gauntlet.harness.engine.liveness.observed_state import Observed
+from gauntlet.harness.engine.liveness.post_fault_trials import Liveness
 from gauntlet.harness.engine.liveness.service_probes import Service, Services
-from gauntlet.harness.engine.liveness.trials import Liveness
 from gauntlet.harness.engine.load.workloads import Load
 from gauntlet.harness.engine.planning.prepare import PreparedRun
 from gauntlet.harness.engine.recorder import RunClock
-from gauntlet.harness.engine.recording.journal import Journal
-from gauntlet.harness.faults.observers.members import MemberObserver
+from gauntlet.harness.engine.recording.cluster_journal import Journal
+from gauntlet.harness.faults.observers.status_poller import MemberObserver
 from gauntlet.harness.records.schema import Trial
 from gauntlet.workloads.client import Client
 

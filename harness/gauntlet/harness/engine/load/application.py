@@ -18,6 +18,7 @@ from gauntlet.harness.application.cluster_access import access, address
 from gauntlet.harness.application.connection_faults import Gate
 from gauntlet.harness.application.connection_routes import HOST as LOOPBACK
 from gauntlet.harness.application.connection_routes import Dialers, own_links, process_name
+from gauntlet.harness.application.learned_activities import LONGEST_TTL, Habits
 from gauntlet.harness.application.output import Output, last_lines, log_of
 from gauntlet.harness.application.process import (
     ADDRESSES,
@@ -33,7 +34,6 @@ from gauntlet.harness.application.recovery import Recovery
 from gauntlet.harness.application.recovery_rules import Debts
 from gauntlet.harness.application.relay.server import Relay, Route
 from gauntlet.harness.application.trigger_context import Moments
-from gauntlet.harness.application.usual_requests import LONGEST_TTL, Habits
 from gauntlet.harness.engine.clients.store_watch import StoreWatch
 from gauntlet.harness.engine.load.services_used import Usage
 from gauntlet.harness.engine.planning.fault_choice import possible

@@ -26,7 +26,7 @@ from typing import Any, Final
 
 from gauntlet.harness.engine.live_run import LiveRun
 from gauntlet.harness.engine.nemesis.base import Nemesis
-from gauntlet.harness.engine.planning import episode_stimuli
+from gauntlet.harness.engine.planning import episode_validation
 from gauntlet.harness.faults import FaultContext
 from gauntlet.harness.faults.declaration import declaration_of
 from gauntlet.harness.faults.fault import observed_leader
@@ -34,10 +34,10 @@ from gauntlet.harness.faults.injection.injector import Inject
 from gauntlet.harness.faults.kinds.process import until_it_serves
 from gauntlet.harness.faults.planning import episode_faults
 from gauntlet.harness.faults.planning.episode import FAIL, FOLLOWER, LEADER, OTHER, Episode, Fail, Trap
-from gauntlet.harness.faults.planning.plan import PlannedFault
+from gauntlet.harness.faults.planning.plan_generator import PlannedFault
 from gauntlet.harness.records.schema import Played
 from gauntlet.harness.targets.deadlines import deadlines_of
-from gauntlet.harness.targets.state import state_of
+from gauntlet.harness.targets.private_state import state_of
 from gauntlet.harness.tools.tasks import ended, raise_errors, wait_until
 from gauntlet.workloads.maintenance import Maintenance
 from gauntlet.workloads.workload import has_begun, steps_of, take_step
@@ -64,7 +64,7 @@ class Episodes(Nemesis):
         super().__init__(live)
         self._plan, self._load, self._members = live.run.plan, live.load, live.run.target.members
         self.ends_briefly = Random(f"{self._plan.seed}:brief end").random() < BRIEF_ENDS
-        self._faults = episode_stimuli.faults(self._plan)
+        self._faults = episode_validation.faults(self._plan)
         self._election = 0.5 if self._plan.spec.features.virtual_time else 1.0  # seconds
         if (timeout := state_of(live.run.target).election_timeout or 0.0) > 1.0:
             self._election = timeout

@@ -6,7 +6,7 @@ import reprlib
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 
-from gauntlet.harness.engine.planning.episode_stimuli import faults_named
+from gauntlet.harness.engine.planning.episode_validation import faults_named
 from gauntlet.harness.engine.planning.nemesis_choice import choose_nemesis
 from gauntlet.harness.faults import parse_faults
 from gauntlet.harness.faults.declaration import declaration_of, is_built_in

@@ -13,17 +13,23 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
-from gauntlet.harness.engine.planning.episode_stimuli import check_episodes, faults_named
+from gauntlet.harness.engine.planning.episode_validation import check_episodes, faults_named
 from gauntlet.harness.engine.planning.nemesis_choice import choose_nemesis
 from gauntlet.harness.engine.planning.probe_choice import allows_probes
 from gauntlet.harness.engine.planning.unsuitable_faults import faults_in_vain, lacks_by_plan
 from gauntlet.harness.faults import FaultPlan, Phase, make_plan, parse_faults
 from gauntlet.harness.faults.declaration import declaration_of
 from gauntlet.harness.faults.fault import APPLICATION, USERS, Fault
-from gauntlet.harness.faults.planning.failover import with_a_failover
-from gauntlet.harness.faults.planning.plan import LONG, LONG_SECONDS, QUIET_EVERY, SERVES_AGAIN, overhead_of
+from gauntlet.harness.faults.planning.ensure_failover import with_a_failover
 from gauntlet.harness.faults.planning.plan_file import read_plan
-from gauntlet.harness.faults.planning.sharp_phases import with_sharp_phases
+from gauntlet.harness.faults.planning.plan_generator import (
+    LONG,
+    LONG_SECONDS,
+    QUIET_EVERY,
+    SERVES_AGAIN,
+    overhead_of,
+)
+from gauntlet.harness.faults.planning.stale_read_phases import with_sharp_phases
 from gauntlet.harness.faults.planning.triggered_rounds import with_triggered_faults
 from gauntlet.harness.faults.registry import ChosenFaults
 from gauntlet.harness.faults.shell.faults import by_shell

@@ -23,7 +23,7 @@ from gauntlet.harness.engine.planning.cluster_needs import (
     needs_of_run,
     unmet_needs,
 )
-from gauntlet.harness.engine.planning.episode_stimuli import faults_named
+from gauntlet.harness.engine.planning.episode_validation import faults_named
 from gauntlet.harness.engine.planning.epochs import count_epochs, has_own_classes, needs_new_clusters, plan_of
 from gauntlet.harness.engine.planning.fault_choice import choose, named_faults, overtime_notice, possible
 from gauntlet.harness.engine.planning.nemesis_choice import (
@@ -39,7 +39,7 @@ from gauntlet.harness.errors import unknown
 from gauntlet.harness.faults import FaultPlan, parse_faults
 from gauntlet.harness.faults.declaration import declaration_of
 from gauntlet.harness.faults.kinds.application import NEXT
-from gauntlet.harness.faults.planning.plan import LONG, sharp_faults
+from gauntlet.harness.faults.planning.plan_generator import LONG, sharp_faults
 from gauntlet.harness.known_bugs.table import SPOILING
 from gauntlet.harness.plan import (
     DEFAULT,

@@ -16,11 +16,11 @@ from gauntlet.api.errors import RpcError
 from gauntlet.harness.faults import parse_faults
 from gauntlet.harness.faults.declaration import NO_LINKS, Assumption, declaration_of
 from gauntlet.harness.faults.fault import Fault
-from gauntlet.harness.faults.link_use import LinkUse
+from gauntlet.harness.faults.link_traffic_check import LinkUse
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.settings.store_profile import read_profile
 from gauntlet.harness.targets.base import Member, Target
-from gauntlet.harness.targets.foreign_member import not_offered
+from gauntlet.harness.targets.grpc_only_member import not_offered
 from gauntlet.harness.targets.links import BACKEND, PEER
 from gauntlet.harness.targets.machine.data_files import data_of, holds_data
 from gauntlet.harness.targets.member import metrics_if_any

@@ -16,7 +16,7 @@ from typing import Final, NamedTuple
 
 from gauntlet.checkers.lease.check import CHANGES
 from gauntlet.checkers.run import PROCESS
-from gauntlet.harness.engine.recording.open_streams import (
+from gauntlet.harness.engine.recording.stream_carryover import (
     Line,
     OpenStream,
     Renewals,

@@ -18,13 +18,13 @@ from gauntlet.harness.engine.audit.member_requests import Steps
 from gauntlet.harness.engine.clients.compaction_probe import CompactionProbe
 from gauntlet.harness.engine.clients.direct_connections import WATCH_SECONDS, Connections
 from gauntlet.harness.engine.clients.election_timeout import add_to_facts, election_timeout
-from gauntlet.harness.engine.clients.member_resources import leftovers, levels
 from gauntlet.harness.engine.clients.pool import CONNECT_SECONDS, ClientPool
+from gauntlet.harness.engine.clients.resource_leaks import leftovers, levels
 from gauntlet.harness.engine.live_run import LiveRun
-from gauntlet.harness.engine.liveness.failover import FailoverWatch
-from gauntlet.harness.engine.liveness.history_summary import Observed
-from gauntlet.harness.engine.liveness.quorum_probe import QuorumProbe, measures_outages
-from gauntlet.harness.engine.liveness.service_writes import ServiceWrites
+from gauntlet.harness.engine.liveness.failover_check import FailoverWatch
+from gauntlet.harness.engine.liveness.observed_state import Observed
+from gauntlet.harness.engine.liveness.outage_probe import QuorumProbe, measures_outages
+from gauntlet.harness.engine.liveness.probe_writes import ServiceWrites
 from gauntlet.harness.engine.liveness.trial_clients import Trials
 from gauntlet.harness.engine.load.application import Application
 from gauntlet.harness.engine.load.removed_members import follow_departures
@@ -33,15 +33,15 @@ from gauntlet.harness.engine.planning.fault_choice import possible
 from gauntlet.harness.engine.planning.prepare import PreparedRun
 from gauntlet.harness.engine.progress import Stop
 from gauntlet.harness.engine.recorder import Recorder, RunClock
-from gauntlet.harness.engine.recording.cluster_facts import gather_facts, save_facts
+from gauntlet.harness.engine.recording.cluster_journal import Journal
 from gauntlet.harness.engine.recording.epoch_carryover import Carry
-from gauntlet.harness.engine.recording.journal import Journal
+from gauntlet.harness.engine.recording.facts_before_load import gather_facts, save_facts
 from gauntlet.harness.faults.fault import FaultContext, RunContext
 from gauntlet.harness.faults.injection.schedule import Schedule
-from gauntlet.harness.faults.link_use import LinkUse
-from gauntlet.harness.faults.observers.members import MemberObserver
+from gauntlet.harness.faults.link_traffic_check import LinkUse
 from gauntlet.harness.faults.observers.outside_faults import OutsideFaults
 from gauntlet.harness.faults.observers.stalls import Stalls
+from gauntlet.harness.faults.observers.status_poller import MemberObserver
 from gauntlet.harness.known_bugs.matching import avoided_by_disks
 from gauntlet.harness.records.program_versions import versions
 from gauntlet.harness.records.schema import Examined
@@ -52,7 +52,7 @@ from gauntlet.harness.targets.errors import TargetError
 from gauntlet.harness.targets.external.examination.wait_until_usable import examine_again
 from gauntlet.harness.targets.links import peer_links_of
 from gauntlet.harness.targets.member import avoid_bugs
-from gauntlet.harness.targets.state import state_of
+from gauntlet.harness.targets.private_state import state_of
 from gauntlet.harness.text.redaction import redact_json
 from gauntlet.harness.tools.tasks import ended
 from msgspec.structs import replace

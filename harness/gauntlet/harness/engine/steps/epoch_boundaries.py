@@ -25,7 +25,7 @@ from gauntlet.harness.engine.load.epoch_keys import make_room
 from gauntlet.harness.engine.planning.epochs import has_own_classes
 from gauntlet.harness.engine.recording.epoch_carryover import LINGER, Carry
 from gauntlet.harness.engine.recording.epoch_files import Record, write_carried
-from gauntlet.harness.engine.recording.open_streams import Line
+from gauntlet.harness.engine.recording.stream_carryover import Line
 from gauntlet.harness.faults import Phase
 from gauntlet.harness.records.schema import Border
 from gauntlet.harness.text.redaction import redact_json

@@ -19,7 +19,7 @@ from gauntlet.harness.engine.clients.final_reads import (
 from gauntlet.harness.engine.live_run import LiveRun
 from gauntlet.harness.engine.liveness.reclaimed_space import Space, batch_limit
 from gauntlet.harness.engine.nemesis.base import Nemesis
-from gauntlet.harness.engine.recording.cluster_facts import save_facts
+from gauntlet.harness.engine.recording.facts_before_load import save_facts
 from gauntlet.harness.records.examination import VoterState
 from gauntlet.harness.records.schema import Examined
 from gauntlet.harness.targets.capabilities import PROCESS
@@ -28,7 +28,7 @@ from gauntlet.harness.targets.errors import NotServing, TargetError
 from gauntlet.harness.targets.external.examination.hashes import HASH_SECONDS, compare_hashes
 from gauntlet.harness.targets.external.examination.survey import Survey, surveyed
 from gauntlet.harness.targets.external.examination.voters import missing_voters
-from gauntlet.harness.targets.state import state_of
+from gauntlet.harness.targets.private_state import state_of
 from gauntlet.workloads.client import ALL
 
 SECOND_CHANCE: Final = 5.0  # seconds for the members to serve, where the nemesis has waited in vain

@@ -17,7 +17,7 @@ Rules:
 10. A fault lasts as planned from when it is in force, however late that is.
 11. If the quorum that the faults leave does not serve in time, all are healed at once, and none begins again.
 12. The delay of a sharp phase is started and healed like a fault, but is not among the `records`
-    (faults/planning/sharp_phases.py).
+    (faults/planning/stale_read_phases.py).
 """
 
 from __future__ import annotations
@@ -41,8 +41,8 @@ from gauntlet.harness.faults.fault import (
 )
 from gauntlet.harness.faults.injection.record import crashed_by, processes_of, record_of, words_of
 from gauntlet.harness.faults.injection.toxiproxy_restarts import Replacements
-from gauntlet.harness.faults.planning.plan import FailoverFault, HeldFault, PlannedFault
-from gauntlet.harness.faults.recording_protocols import Clock, Writer
+from gauntlet.harness.faults.injector_interfaces import Clock, Writer
+from gauntlet.harness.faults.planning.plan_generator import FailoverFault, HeldFault, PlannedFault
 from gauntlet.harness.targets.deadlines import deadlines_of
 from gauntlet.harness.targets.errors import TargetError
 from gauntlet.harness.text.redaction import redact_json

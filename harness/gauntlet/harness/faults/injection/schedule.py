@@ -24,9 +24,10 @@ from typing import Any
 
 from gauntlet.harness.faults.fault import Fault, FaultContext, names_no_leader, observed_leader
 from gauntlet.harness.faults.injection.injector import Injector
+from gauntlet.harness.faults.injector_interfaces import Clock, SharpLoad, Writer
 from gauntlet.harness.faults.kinds.legacy import also_with_target
-from gauntlet.harness.faults.link_use import LinkUse
-from gauntlet.harness.faults.planning.plan import (
+from gauntlet.harness.faults.link_traffic_check import LinkUse
+from gauntlet.harness.faults.planning.plan_generator import (
     SECOND_TURN,
     FailoverFault,
     FaultPlan,
@@ -36,7 +37,6 @@ from gauntlet.harness.faults.planning.plan import (
     overhead_of,
     sharp_faults,
 )
-from gauntlet.harness.faults.recording_protocols import Clock, SharpLoad, Writer
 from gauntlet.harness.targets.links import peer_links_of
 
 _BEFORE_A_SECOND_TURN = 0.5  # seconds of quiet

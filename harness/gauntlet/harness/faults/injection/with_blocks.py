@@ -5,7 +5,7 @@ Rules:
    has to serve again, and the records are written.
 2. A fault that could not heal under another that is in force is refused, because its block would never end.
 3. A fault that fails to start is healed before its error is raised.
-4. A member that the test has stopped (faults/kinds/stopped_member.py) keeps the phase open. When no other
+4. A member that the test has stopped (faults/kinds/stop_member.py) keeps the phase open. When no other
    fault is left, those that run have to serve again, if they are a quorum.
 """
 
@@ -22,10 +22,10 @@ from typing import Any, Self
 from gauntlet.harness.faults.declaration import is_built_in
 from gauntlet.harness.faults.fault import Fault, FaultContext, Refused, as_meant
 from gauntlet.harness.faults.injection.injector import Inject, Injector
-from gauntlet.harness.faults.kinds.stopped_member import StopMember
-from gauntlet.harness.faults.planning.plan import HeldFault
+from gauntlet.harness.faults.injector_interfaces import Clock
+from gauntlet.harness.faults.kinds.stop_member import StopMember
+from gauntlet.harness.faults.planning.plan_generator import HeldFault
 from gauntlet.harness.faults.planning.request import FaultRequest
-from gauntlet.harness.faults.recording_protocols import Clock
 from gauntlet.harness.targets.base import TargetError, wait_for_members
 from gauntlet.harness.targets.current_members import death_in
 from gauntlet.harness.targets.deadlines import deadlines_of

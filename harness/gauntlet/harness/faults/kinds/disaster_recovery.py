@@ -41,11 +41,11 @@ from gauntlet.harness.faults.fault import (
 )
 from gauntlet.harness.faults.kinds.membership import Newcomer
 from gauntlet.harness.faults.kinds.process import until_it_responds, until_it_serves
-from gauntlet.harness.settings.etcd_releases import is_since
+from gauntlet.harness.settings.backport_check import is_since
 from gauntlet.harness.targets.base import LOCAL_FILES, NotServing
 from gauntlet.harness.targets.deadlines import deadlines_of
 from gauntlet.harness.targets.links import PEER, with_spares
-from gauntlet.harness.targets.local.programs import release
+from gauntlet.harness.targets.local.member_programs import release
 from gauntlet.harness.targets.machine.data_files import DATABASE
 from gauntlet.harness.targets.member import last_failure
 from gauntlet.harness.targets.needs import ALL_LINKS

@@ -19,7 +19,7 @@ from gauntlet.harness.faults.declaration import Assumption, declares
 from gauntlet.harness.faults.fault import note_failure, noting_failure, observer_of
 from gauntlet.harness.faults.kinds.network import Isolate
 from gauntlet.harness.targets.deadlines import ASSUMED_ELECTION_TIMEOUT
-from gauntlet.harness.targets.state import state_of
+from gauntlet.harness.targets.private_state import state_of
 
 if TYPE_CHECKING:
     from gauntlet.harness.client import Stream
@@ -42,7 +42,7 @@ class Leaderless(Isolate):
     in_groups = False
 
     async def begin(self) -> None:
-        from gauntlet.harness.faults.observers.members import view_of  # lists of faults do without
+        from gauntlet.harness.faults.observers.status_poller import view_of  # lists of faults do without
 
         async with AsyncExitStack() as stack:
             view = await stack.enter_async_context(view_of(self.target, observer_of(self.context)))

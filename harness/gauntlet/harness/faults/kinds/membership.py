@@ -15,7 +15,7 @@ from gauntlet.harness.faults.fault import FaultContext
 from gauntlet.harness.faults.kinds.process import until_it_serves
 from gauntlet.harness.targets.base import Member, NotServing
 from gauntlet.harness.targets.deadlines import deadlines_of
-from gauntlet.harness.targets.local.programs import release
+from gauntlet.harness.targets.local.member_programs import release
 
 JOINS: Final = 20
 AGAIN_SECONDS: Final = 6.0  # for a change that has failed once

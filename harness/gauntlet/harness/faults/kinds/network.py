@@ -26,7 +26,7 @@ from gauntlet.harness.faults.fault import (
     some_of,
 )
 from gauntlet.harness.faults.kinds.process import wake
-from gauntlet.harness.faults.link_use import LinkUse
+from gauntlet.harness.faults.link_traffic_check import LinkUse
 from gauntlet.harness.targets.base import NETWORK, PEER_NETWORK
 from gauntlet.harness.targets.external.is_etcd import is_another_store
 from gauntlet.harness.targets.links import (
@@ -58,9 +58,9 @@ Effect = tuple[Link, Sequence[Toxic] | None]  # None switches the link off
 class LinkFault(Fault):
     """Base class for faults that switch links off or put Toxiproxy toxics on them.
 
-    Between members, the fault took effect if they used one of these links (faults/link_use.py). On a link
-    whose traffic is not counted, such as a client link, a probe request has to show the expected disturbance,
-    and must not have shown it before the fault.
+    Between members, the fault took effect if they used one of these links (faults/link_traffic_check.py). On
+    a link whose traffic is not counted, such as a client link, a probe request has to show the expected
+    disturbance, and must not have shown it before the fault.
     """
 
     causes: ClassVar[Causes] = (Harm.PARTITION,)

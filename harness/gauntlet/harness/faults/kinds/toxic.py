@@ -10,7 +10,7 @@ from gauntlet.harness.faults.fault import Refused
 from gauntlet.harness.faults.kinds.network import Effect, LinkFault
 from gauntlet.harness.targets.base import NETWORK
 from gauntlet.harness.targets.links import Link, Toxic
-from gauntlet.harness.toxiproxy.adapter import ToxiproxyRefused
+from gauntlet.harness.toxiproxy.client import ToxiproxyRefused
 
 _BAD_REQUEST: Final = 400
 _NOTICEABLE_MS: Final = 20  # a shorter latency is lost in the noise of one request

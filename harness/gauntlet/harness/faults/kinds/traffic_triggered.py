@@ -24,16 +24,16 @@ from gauntlet.harness.faults.declaration import declares
 from gauntlet.harness.faults.fault import APPLICATION, Causes, Fault, Refused, came_into_force, noting_failure
 from gauntlet.harness.faults.key_writes import write
 from gauntlet.harness.faults.kinds.admin import KEY
-from gauntlet.harness.faults.link_use import LinkUse
+from gauntlet.harness.faults.link_traffic_check import LinkUse
 from gauntlet.harness.targets.base import PEER_NETWORK
 from gauntlet.harness.targets.capabilities import Capabilities
 from gauntlet.harness.targets.links import peer_links_of
 
 if TYPE_CHECKING:
     from gauntlet.harness.application.connection_faults import Gate
+    from gauntlet.harness.application.learned_activities import Habit
     from gauntlet.harness.application.process import Copy
     from gauntlet.harness.application.trigger_context import Moments
-    from gauntlet.harness.application.usual_requests import Habit
 
 NEVER_AROSE: Final = "its moment never arose"  # begins a refusal
 SOON: Final = 1.5  # seconds for a moment that can be done without

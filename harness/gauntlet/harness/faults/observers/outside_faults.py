@@ -32,7 +32,7 @@ from typing import Any, Final, NamedTuple
 from gauntlet.api.errors import RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.checkers.environment.effects import OUTSIDE, Cause, Effect, causes_of
-from gauntlet.harness.faults.recording_protocols import Clock, Writer
+from gauntlet.harness.faults.injector_interfaces import Clock, Writer
 from gauntlet.harness.targets.base import Target, examination_of
 from gauntlet.harness.targets.external.examination.member_status import (
     ASK_SECONDS,
@@ -40,8 +40,8 @@ from gauntlet.harness.targets.external.examination.member_status import (
     is_disconnection,
     is_silence,
 )
-from gauntlet.harness.targets.foreign_member import not_offered
-from gauntlet.harness.targets.state import state_of
+from gauntlet.harness.targets.grpc_only_member import not_offered
+from gauntlet.harness.targets.private_state import state_of
 from gauntlet.workloads.workload import together
 
 Record = dict[str, Any]

@@ -12,7 +12,7 @@ from gauntlet.harness.faults.kinds.disaster_recovery import CRASH, Disaster
 from gauntlet.harness.faults.kinds.process import Kill, ProcessFault, Restart
 from gauntlet.harness.faults.kinds.snapshot_recovery import SnapshotRecovery
 from gauntlet.harness.faults.planning.hasty_procedures import sometimes_hasty
-from gauntlet.harness.faults.planning.plan import PlannedFault
+from gauntlet.harness.faults.planning.plan_generator import PlannedFault
 
 ELECTIONS: Final = (0.1, 0.1, 0.1, 0.6, 0.6, 0.6, 2.6, 2.6, 2.6, 8.0)  # that a fault lasts, in time-outs
 DOWN: Final = (0.0, 0.0, 0.0, 0.1, 2.6)  # the same for a member that is restarted

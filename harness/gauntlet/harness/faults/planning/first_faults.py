@@ -32,7 +32,7 @@ from gauntlet.harness.faults.member_roles import FOLLOWER, LEADER
 ALL_CRASH: Final = 1 / 3  # the share of runs
 DOWN_SECONDS: Final = (0.3, 1.0)
 QUORUM_SYNCS: Final = 4  # more, so that a store that syncs only its database acknowledges writes meanwhile
-ISOLATED_SECONDS: Final = (2.8, 3.4)  # at least: failover.py makes it last until the election is over
+ISOLATED_SECONDS: Final = (2.8, 3.4)  # at least: ensure_failover.py makes it last until the election is over
 LAG_SECONDS: Final = 0.2  # so that either candidate may be the first to time out
 BACKEND_LATENCY_MS: Final = 50
 BACKEND_SECONDS: Final = 3.0

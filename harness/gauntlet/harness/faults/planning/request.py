@@ -20,7 +20,7 @@ from gauntlet.harness.faults.fault import Causes, Fault
 from gauntlet.harness.faults.kinds.legacy import for_cluster_of
 from gauntlet.harness.faults.member_roles import FOLLOWER, LEADER, ROLES
 from gauntlet.harness.faults.planning.hasty_procedures import PROCEDURES
-from gauntlet.harness.faults.planning.plan import PlannedFault
+from gauntlet.harness.faults.planning.plan_generator import PlannedFault
 from gauntlet.harness.faults.registry import FaultSpecError, parse_faults
 from gauntlet.harness.faults.shell.faults import Cut, ShellFault, by_shell
 from gauntlet.harness.targets.base import COMMANDS

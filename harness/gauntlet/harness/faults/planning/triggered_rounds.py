@@ -21,8 +21,8 @@ from typing import Final
 from gauntlet.harness.faults.fault import APPLICATION
 from gauntlet.harness.faults.kinds.application import AppKill
 from gauntlet.harness.faults.kinds.traffic_triggered import CompactWhileAway, HoldWatch, Triggered
-from gauntlet.harness.faults.kinds.triggered_outages import OUTAGES
-from gauntlet.harness.faults.planning.plan import FaultPlan, Phase, PlannedFault
+from gauntlet.harness.faults.kinds.traffic_triggered_outages import OUTAGES
+from gauntlet.harness.faults.planning.plan_generator import FaultPlan, Phase, PlannedFault
 from gauntlet.harness.faults.registry import ChosenFaults
 
 FIRST_QUIET: Final = 1.5  # seconds for the copies to show their habits

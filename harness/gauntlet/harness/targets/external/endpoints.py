@@ -28,10 +28,10 @@ from gauntlet.harness.targets.base import (
     connect_members,
     examination_of,
 )
-from gauntlet.harness.targets.foreign_member import ApiOnlyMember, offers_all
+from gauntlet.harness.targets.grpc_only_member import ApiOnlyMember, offers_all
 from gauntlet.harness.targets.links import CLIENT, links_through
 from gauntlet.harness.targets.network.packet_loss import missing_for_packet_loss
-from gauntlet.harness.targets.state import state_of
+from gauntlet.harness.targets.private_state import state_of
 from gauntlet.harness.tools.ports import PortPool
 from gauntlet.harness.tools.tasks import shielded
 from gauntlet.harness.toxiproxy.launch import OURS, ToxiproxyServer, start_toxiproxy

@@ -61,14 +61,14 @@ from gauntlet.harness.targets.local.member import (
     LocalProcess,
 )
 from gauntlet.harness.targets.local.member_flags import Launch, Launcher, without_planned_variables
-from gauntlet.harness.targets.local.programs import (
+from gauntlet.harness.targets.local.member_programs import (
     MemberPlan,
     Program,
     check_together,
     successor,
 )
-from gauntlet.harness.targets.local.programs import program as program_named
-from gauntlet.harness.targets.local.start_errors import (
+from gauntlet.harness.targets.local.member_programs import program as program_named
+from gauntlet.harness.targets.local.startup_setting_conflicts import (
     ListenerWatch,
     busy_port,
     busy_port_error,
@@ -83,7 +83,7 @@ from gauntlet.harness.targets.machine.data_files import (
 )
 from gauntlet.harness.targets.machine.disk import missing_for_tracing
 from gauntlet.harness.targets.network.packet_loss import missing_for_packet_loss
-from gauntlet.harness.targets.network.switchboard_client import (
+from gauntlet.harness.targets.network.peer_switchboard_client import (
     OwnAddress,
     SwitchboardClient,
     SwitchboardError,

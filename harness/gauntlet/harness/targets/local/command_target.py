@@ -34,14 +34,14 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from gauntlet.api.errors import RpcError
-from gauntlet.harness.settings.member_settings import parse_flags
+from gauntlet.harness.settings.etcd_settings_parser import parse_flags
 from gauntlet.harness.settings.target_spec import TargetSpec
 from gauntlet.harness.targets.base import FILES, LOCAL_FILES, TargetError, TargetOptions, TargetSpecError
 from gauntlet.harness.targets.capabilities import BACKEND_LINKS, PEER_NETWORK, Capabilities
-from gauntlet.harness.targets.foreign_member import ApiOnlyMember, offers_all
+from gauntlet.harness.targets.grpc_only_member import ApiOnlyMember, offers_all
 from gauntlet.harness.targets.local.cluster import LocalCluster
 from gauntlet.harness.targets.local.member import LocalMember
-from gauntlet.harness.targets.local.programs import MemberPlan, Program
+from gauntlet.harness.targets.local.member_programs import MemberPlan, Program
 
 if TYPE_CHECKING:
     from gauntlet.harness.transport.channel import Dial

@@ -8,7 +8,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final
 
-from gauntlet.harness.settings.member_settings import MemberSettings, parse_flags, setting_of_variable
+from gauntlet.harness.settings.etcd_settings_parser import MemberSettings, parse_flags, setting_of_variable
 from gauntlet.harness.targets.errors import TargetSpecError
 
 # These keys describe one deployment: its addresses, directories, certificates and logs, and how it begins.

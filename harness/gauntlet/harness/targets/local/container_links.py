@@ -16,8 +16,8 @@ from typing import Any, Final
 from gauntlet.harness.targets.links import Links
 from gauntlet.harness.targets.member import Member, read_metrics
 from gauntlet.harness.targets.metrics import Metrics
-from gauntlet.harness.targets.network.switchboard_client import LinkCount
-from gauntlet.harness.toxiproxy.adapter import Toxiproxy
+from gauntlet.harness.targets.network.peer_switchboard_client import LinkCount
+from gauntlet.harness.toxiproxy.client import Toxiproxy
 
 _SENT: Final = "etcd_network_peer_sent_bytes_total"
 

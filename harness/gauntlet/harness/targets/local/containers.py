@@ -30,7 +30,7 @@ from pathlib import Path
 from typing import Any, TypeVar
 from urllib.parse import urlsplit
 
-from gauntlet.harness.settings.member_settings import parse_flags, variable_of
+from gauntlet.harness.settings.etcd_settings_parser import parse_flags, variable_of
 from gauntlet.harness.targets.base import (
     COMMANDS,
     NETWORK,
@@ -45,15 +45,19 @@ from gauntlet.harness.targets.base import (
 from gauntlet.harness.targets.links import CLIENT, PEER, REPLACING
 from gauntlet.harness.targets.local.container_links import ContainerLinks
 from gauntlet.harness.targets.local.member_flags import Launcher, without_planned_variables
-from gauntlet.harness.targets.local.programs import MemberPlan, as_spelled
-from gauntlet.harness.targets.local.start_errors import ListenerWatch, colliding_variable, collision_error
+from gauntlet.harness.targets.local.member_programs import MemberPlan, as_spelled
+from gauntlet.harness.targets.local.startup_setting_conflicts import (
+    ListenerWatch,
+    colliding_variable,
+    collision_error,
+)
 from gauntlet.harness.targets.member_parts import Process
 from gauntlet.harness.text.member_log import crash_excerpt
 from gauntlet.harness.tools.cache import is_program
 from gauntlet.harness.tools.find import architecture_variables, etcd_version_in, find_toxiproxy
 from gauntlet.harness.tools.ports import PortPool
 from gauntlet.harness.tools.tasks import shielded
-from gauntlet.harness.toxiproxy.adapter import Toxiproxy, ToxiproxyUnreachable
+from gauntlet.harness.toxiproxy.client import Toxiproxy, ToxiproxyUnreachable
 from gauntlet.harness.toxiproxy.launch import TOKEN_VARIABLE
 
 T = TypeVar("T")

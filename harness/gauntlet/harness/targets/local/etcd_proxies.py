@@ -22,8 +22,8 @@ from tempfile import TemporaryDirectory
 from typing import TYPE_CHECKING
 
 from gauntlet.api.errors import PERMISSION_DENIED, USER_EMPTY, RpcError
+from gauntlet.harness.settings.etcd_settings_parser import Flag, parse_flags
 from gauntlet.harness.settings.external_limits import probe_key
-from gauntlet.harness.settings.member_settings import Flag, parse_flags
 from gauntlet.harness.targets.base import (
     NETWORK,
     Member,
@@ -35,9 +35,9 @@ from gauntlet.harness.targets.base import (
 from gauntlet.harness.targets.capabilities import Capabilities
 from gauntlet.harness.targets.health import Health
 from gauntlet.harness.targets.instrumented_etcd.build import Binary
-from gauntlet.harness.targets.local.programs import installed_instead, program
+from gauntlet.harness.targets.local.member_programs import installed_instead, program
 from gauntlet.harness.targets.member import note_health
-from gauntlet.harness.targets.state import state_of
+from gauntlet.harness.targets.private_state import state_of
 from gauntlet.harness.text.member_log import crash_excerpt
 from gauntlet.harness.tools.ports import PortPool
 from gauntlet.harness.tools.spawn import Child, spawn, tail

@@ -14,12 +14,12 @@ from pathlib import Path
 from random import Random
 from typing import Protocol
 
-from gauntlet.harness.known_bugs.disk_bugs import DAMAGED_LENGTH_BUG
+from gauntlet.harness.known_bugs.disk_bug_names import DAMAGED_LENGTH_BUG
 from gauntlet.harness.settings.instrumentation import COUNTERS, SWITCH, counters_file, delay_environment
 from gauntlet.harness.targets.base import FEW_FILES, Member, TargetError, TargetOptions
 from gauntlet.harness.targets.failpoints import AT_START, PANIC, VARIABLE, Failpoints
 from gauntlet.harness.targets.local.member_flags import Launch
-from gauntlet.harness.targets.local.programs import (
+from gauntlet.harness.targets.local.member_programs import (
     MemberPlan,
     Program,
 )
@@ -34,7 +34,7 @@ from gauntlet.harness.targets.machine.data_files import (
     tear_log,
 )
 from gauntlet.harness.targets.machine.disk import Disk as DiskTracer
-from gauntlet.harness.targets.machine.member_pauses import Stops
+from gauntlet.harness.targets.machine.pause_intervals import Stops
 from gauntlet.harness.targets.machine.power import PowerFailure, SharedPowerDisk
 from gauntlet.harness.targets.member import avoids_bug
 from gauntlet.harness.targets.member_parts import (

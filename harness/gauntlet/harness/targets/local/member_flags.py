@@ -8,7 +8,7 @@ Rules:
 4. Members of one machine that are given one address for HTTP or metrics each get a port of their own.
    So does one that is given `ANY_PORT`, because Gauntlet has to know where it listens.
 
-What a script or an image sets shows only in the member's log: see start_errors.py.
+What a script or an image sets shows only in the member's log: see startup_setting_conflicts.py.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
-from gauntlet.harness.settings.member_settings import (
+from gauntlet.harness.settings.etcd_settings_parser import (
     MemberSettings,
     read_settings,
     setting_of_variable,
@@ -35,7 +35,7 @@ from gauntlet.harness.targets.local.config_file import (
     merged_config,
     read_config,
 )
-from gauntlet.harness.targets.local.programs import MemberPlan, Program, as_spelled, release
+from gauntlet.harness.targets.local.member_programs import MemberPlan, Program, as_spelled, release
 from gauntlet.harness.targets.local.short_raft_log import short_log
 from gauntlet.harness.tools.watchdog import scratch
 

@@ -6,7 +6,7 @@ from __future__ import annotations
 import re
 from random import Random
 
-from gauntlet.harness.settings.member_settings import MemberSettings, variable_of
+from gauntlet.harness.settings.etcd_settings_parser import MemberSettings, variable_of
 
 _CHOICES = {"snapshot-count": (100, 300, 1000), "snapshot-catchup-entries": (1, 50, 500)}
 _FIXED = 5000  # entries for those who catch up, in an etcd that cannot be told another number

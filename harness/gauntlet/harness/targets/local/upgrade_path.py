@@ -10,7 +10,7 @@ from typing import Final
 
 from gauntlet.harness.settings.target_spec import FORMERLY_NEWEST, NEWEST, TargetSpec, Version, release_order
 from gauntlet.harness.targets.instrumented_etcd.build import Build, is_checkout
-from gauntlet.harness.targets.local.programs import FOLLOWS, REFERENCE
+from gauntlet.harness.targets.local.member_programs import FOLLOWS, REFERENCE
 from gauntlet.harness.tools.cache import ToolError
 from gauntlet.harness.tools.find import etcd_version, find_etcd, is_etcd, known_programs
 

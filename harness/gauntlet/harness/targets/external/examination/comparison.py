@@ -25,7 +25,7 @@ from gauntlet.harness.errors import counted
 from gauntlet.harness.records.examination import Comparison, Difference, State
 from gauntlet.harness.records.schema import Hashes
 from gauntlet.harness.targets.external.examination.hashes import compare_hashes
-from gauntlet.harness.targets.external.examination.state import (
+from gauntlet.harness.targets.external.examination.replicated_state_reader import (
     ADMITS,
     DENIED,
     ENABLED,

@@ -14,7 +14,7 @@ from gauntlet.harness.client import EtcdClient
 from gauntlet.harness.records.examination import State
 from gauntlet.harness.targets.external.examination.comparison import compare_state
 from gauntlet.harness.targets.external.examination.hashes import compare_hashes
-from gauntlet.harness.targets.external.examination.state import StateReader
+from gauntlet.harness.targets.external.examination.replicated_state_reader import StateReader
 
 MOST_HASHED: Final = 8 << 20  # bytes of a database that is scanned once for each connection
 _SETTLE_SECONDS: Final = 2.0  # for a compaction to end, during which one server's hashes can differ

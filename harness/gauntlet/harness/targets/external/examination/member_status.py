@@ -14,7 +14,7 @@ from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.records.examination import ListedMember
 from gauntlet.harness.settings.external_limits import probe_key
 from gauntlet.harness.targets.base import Target, examination_of
-from gauntlet.harness.targets.external.session import Session
+from gauntlet.harness.targets.external.unrecorded_client import Session
 from gauntlet.harness.targets.health import NOT_PERMITTED
 from gauntlet.harness.targets.member import metrics_if_any
 from google.protobuf.message import Message

@@ -39,7 +39,7 @@ from gauntlet.harness.targets.external.examination.connection_errors import (
     why_unreachable,
 )
 from gauntlet.harness.targets.external.examination.member_status import Lookout, Sighting, is_denial
-from gauntlet.harness.targets.external.examination.state import ALARM, StateReader
+from gauntlet.harness.targets.external.examination.replicated_state_reader import ALARM, StateReader
 from gauntlet.harness.targets.external.examination.storage import add_metrics, storage_problems
 from gauntlet.harness.targets.external.examination.voters import add_voter_states
 from gauntlet.harness.targets.member import metrics_if_any

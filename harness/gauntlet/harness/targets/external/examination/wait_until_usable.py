@@ -9,7 +9,7 @@ from gauntlet.harness.records.examination import Examination, Severity, in_a_lin
 from gauntlet.harness.targets.base import NotServing, Target, TargetError
 from gauntlet.harness.targets.external.examination import table
 from gauntlet.harness.targets.external.examination.survey import surveyed
-from gauntlet.harness.targets.state import state_of
+from gauntlet.harness.targets.private_state import state_of
 from gauntlet.harness.tools.undo_commands import needing_repair
 
 QUIET_SECONDS: Final = 2.0  # of waiting, before the user is told why
