@@ -19,7 +19,7 @@ from gauntlet.harness.faults.fault import APPLICATION, LEADER
 from gauntlet.harness.faults.planning.request import FEW, usual_values
 from gauntlet.harness.faults.registry import TRAFFIC, group_of
 from gauntlet.harness.targets import TargetOptions, create_target
-from gauntlet.harness.targets.external import endpoints
+from gauntlet.harness.targets.external import endpoints_target
 from gauntlet.harness.targets.local import cluster
 
 PAGE = Path(__file__).resolve().parent.parent / "docs" / "reference" / "faults.md"
@@ -66,7 +66,7 @@ KINDS = {
 
 
 cluster.missing_for_tracing = cluster.missing_for_clocks = lambda: None  # as on a machine that has all
-cluster.missing_for_packet_loss = endpoints.missing_for_packet_loss = lambda: None
+cluster.missing_for_packet_loss = endpoints_target.missing_for_packet_loss = lambda: None
 
 
 def parameters(fault: type[Fault]) -> str:

@@ -33,7 +33,7 @@ from gauntlet.harness.conformance.case import PROFILES, REGISTRY, Case
 from gauntlet.harness.conformance.profile_draft import drafted
 from gauntlet.harness.conformance.runner import Outcome, Result, Status, run_suite
 from gauntlet.harness.plan import DEFAULT, NotPossible
-from gauntlet.harness.records.properties import PropertyResult
+from gauntlet.harness.records.property_results import PropertyResult
 from gauntlet.harness.records.schema import faults_of
 from gauntlet.harness.settings.store_profile import Profile
 from gauntlet.harness.testing import Settings, SharedCluster, run_once

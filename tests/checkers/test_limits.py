@@ -31,8 +31,8 @@ from gauntlet.checkers.service import silence
 from gauntlet.harness.analysis import liveness
 from gauntlet.harness.application.recovery_rules import Gravity
 from gauntlet.harness.engine.liveness.error_remedies import Remedies
-from gauntlet.harness.engine.liveness.observed_state import Observed
 from gauntlet.harness.engine.liveness.post_fault_trials import Liveness
+from gauntlet.harness.engine.liveness.running_history_summary import Observed
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.records.schema import QuorumTrial, Trial
 from gauntlet.harness.text.member_log import DAMAGED, RESTORED

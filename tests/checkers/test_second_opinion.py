@@ -25,7 +25,7 @@ from gauntlet.checkers.properties import BY_VALUES
 from gauntlet.harness.cli import call
 from gauntlet.harness.hunt.attempt import attempt
 from gauntlet.harness.plan import SIMULATED
-from gauntlet.harness.records.properties import PropertyResult
+from gauntlet.harness.records.property_results import PropertyResult
 from porcupine.search import Verdict
 from support import second_opinion
 from support.needs import need

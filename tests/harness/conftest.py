@@ -20,10 +20,7 @@ from gauntlet.api.messages import mvccpb
 
 # These are imported here, not in the fixture: pytester forgets what a test imports first.
 from gauntlet.harness import targets, testing  # noqa: F401
-from gauntlet.harness.settings import (
-    pytest_layers,  # noqa: F401
-    user_targets,
-)
+from gauntlet.harness.settings import find_target_class, pytest_layers  # noqa: F401
 from gauntlet.harness.settings.target_spec import TargetSpec
 from gauntlet.harness.targets import (
     NETWORK,
@@ -241,7 +238,7 @@ def fakes(monkeypatch: pytest.MonkeyPatch) -> Iterator[list[FakeTarget]]:
             await super().start()
 
     monkeypatch.setitem(sys.modules, "fake_target", SimpleNamespace(Fake=Fake))
-    monkeypatch.setattr(user_targets, "registered_targets", lambda: {"fake": "fake_target:Fake"})
+    monkeypatch.setattr(find_target_class, "registered_targets", lambda: {"fake": "fake_target:Fake"})
     TargetSpec.parse.cache_clear()
     yield started
     TargetSpec.parse.cache_clear()

@@ -8,7 +8,7 @@ import pytest
 from gauntlet.api import errors
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.engine.audit.audit import Audit
-from gauntlet.harness.engine.liveness.noop_requests import HARMLESS
+from gauntlet.harness.engine.liveness.admin_rpc_probes import HARMLESS
 from gauntlet.harness.testing import Plan, Settings, run_once
 from gauntlet.reference.apply import StateMachine
 from gauntlet.reference.auth.store import AuthStore
@@ -87,7 +87,9 @@ def test_a_follower_that_has_lost_the_keys_of_its_leases(run, monkeypatch):
 
     monkeypatch.setattr(StateMachine, "open", without_attachments)
     monkeypatch.setattr(Forgetful, "change", "key of a lease")
-    monkeypatch.setattr("gauntlet.harness.engine.audit.member_requests.has_own_classes", lambda _plan: False)
+    monkeypatch.setattr(
+        "gauntlet.harness.engine.audit.member_state_queries.has_own_classes", lambda _plan: False
+    )
     result = run(WORKLOAD, clients=1, unattended=True, episodes=("restart,at=follower",))
     assert result.verdict == "invalid"
     assert result.diagnosis.member == members_json(result)["episodes"][0]["member"]

@@ -19,7 +19,7 @@ from gauntlet.harness.plan import SIMULATED, Plan
 from gauntlet.harness.targets import TargetOptions, create_target
 from gauntlet.harness.targets.base import MemberDied
 from gauntlet.harness.targets.instrumented_etcd.build import SERVER, Build
-from gauntlet.harness.targets.instrumented_etcd.overlay import SOURCES
+from gauntlet.harness.targets.instrumented_etcd.go_stdlib_overlay import SOURCES
 from gauntlet.harness.tools.machine_load import cores
 from gauntlet.simulation import simulated_cluster
 from gauntlet.simulation.etcd import protocol

@@ -12,7 +12,7 @@ from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.targets import TargetOptions, create_target
 from gauntlet.harness.targets.links import PEER, Toxic
 from gauntlet.harness.tools.tasks import ended
-from gauntlet.harness.toxiproxy.toxics import DOWNSTREAM, UPSTREAM
+from gauntlet.harness.toxiproxy.toxic_schema import DOWNSTREAM, UPSTREAM
 from gauntlet.workloads.client import PATHS
 
 import support

@@ -13,8 +13,8 @@ from functools import cache, partial
 from pathlib import Path
 
 import pytest
-from gauntlet.harness.targets.machine.disk import missing_for_tracing
-from gauntlet.harness.tools.build import H2SPEC_VERSION, WITH_FAILPOINTS
+from gauntlet.harness.targets.machine.strace_disk_faults import missing_for_tracing
+from gauntlet.harness.tools.build_upstream_programs import H2SPEC_VERSION, WITH_FAILPOINTS
 from gauntlet.harness.tools.cache import cached, versions
 from gauntlet.harness.tools.find import etcd_version, find_toxiproxy
 

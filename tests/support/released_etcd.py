@@ -15,7 +15,7 @@ import grpc
 import pytest
 from gauntlet.api.messages import authpb
 from gauntlet.api.messages import etcdserverpb as pb
-from gauntlet.harness.tools.build import find_go, install
+from gauntlet.harness.tools.build_upstream_programs import find_go, install
 from gauntlet.harness.tools.cache import ToolError, cached
 
 from support import DEADLINE, REFERENCE, free_port

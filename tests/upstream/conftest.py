@@ -15,7 +15,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 import pytest
-from gauntlet.harness.tools.build import find_go
+from gauntlet.harness.tools.build_upstream_programs import find_go
 from gauntlet.harness.tools.cache import ToolError, building, cached
 
 RELEASE = "3.7.4"

@@ -15,7 +15,7 @@ from pathlib import Path
 
 import pytest
 from gauntlet.harness.targets.instrumented_etcd.build import SERVER
-from gauntlet.harness.tools.build import run_go
+from gauntlet.harness.tools.build_upstream_programs import run_go
 from support.needs import need
 
 pytestmark = [pytest.mark.nightly, pytest.mark.xdist_group("next releases")]

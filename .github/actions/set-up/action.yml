@@ -26,5 +26,5 @@ runs:
           ~/go/pkg/mod
         key: >-
           ${{ inputs.tier }}-${{ runner.arch }}-${{ steps.go.outputs.go-version }}-${{
-          hashFiles('.ci/run', '**/go.sum', 'harness/gauntlet/harness/tools/build.py',
+          hashFiles('.ci/run', '**/go.sum', 'harness/gauntlet/harness/tools/build_upstream_programs.py',
           'harness/gauntlet/harness/targets/instrumented_etcd/**') }}

@@ -15,7 +15,7 @@ from gauntlet.harness.settings import validators
 from gauntlet.harness.settings.applicability import conflict, why_unused
 from gauntlet.harness.settings.etcd_settings_parser import PlannedSettings
 from gauntlet.harness.settings.external_limits import Terms, chosen_prefix
-from gauntlet.harness.settings.instrumentation import NONE
+from gauntlet.harness.settings.instrumented_etcd_environment import NONE
 from gauntlet.harness.settings.option_declaration import Scope, as_typed
 from gauntlet.harness.settings.options import DEFAULT_FAULTS as DEFAULT_FAULTS
 from gauntlet.harness.settings.options import MUTANTS as MUTANTS

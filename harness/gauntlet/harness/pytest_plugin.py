@@ -34,8 +34,8 @@ from gauntlet.harness.settings.pytest_options import add_options, expected_verdi
 
 if TYPE_CHECKING:
     from gauntlet.harness.hunt.findings import Findings
-    from gauntlet.harness.plugin.attempt import Attempt
     from gauntlet.harness.plugin.module_cluster import ModuleCluster
+    from gauntlet.harness.plugin.per_test_state import Attempt
     from gauntlet.harness.plugin.summary import Listed
     from gauntlet.harness.run import RunResult
     from gauntlet.harness.testing import ClusterUnderTest, Settings, SharedCluster
@@ -257,7 +257,7 @@ def gauntlet_campaign(request: pytest.FixtureRequest) -> Findings:
 
 
 def _attempt(item: pytest.Item) -> Attempt:
-    from gauntlet.harness.plugin.attempt import Attempt
+    from gauntlet.harness.plugin.per_test_state import Attempt
 
     if _ATTEMPT not in vars(item):
         vars(item)[_ATTEMPT] = Attempt(item)

@@ -31,7 +31,7 @@ from gauntlet.harness.engine.recording.run_directory import discard as discard
 from gauntlet.harness.engine.recording.run_directory import recording as recording
 from gauntlet.harness.errors import RunFailed, printable
 from gauntlet.harness.plan import Plan, tested_of
-from gauntlet.harness.records.properties import PropertyResult
+from gauntlet.harness.records.property_results import PropertyResult
 from gauntlet.harness.records.rundir import INTERRUPTED, RUNS, TEST_COMMAND, RunDirectory
 from gauntlet.harness.records.schema import Results, faults_of, members_of
 from gauntlet.harness.report import write_report
@@ -45,7 +45,7 @@ from gauntlet.harness.report.summary import (
     summarize,
 )
 from gauntlet.harness.report.text_lines import row_lines
-from gauntlet.harness.settings.instrumentation import delayed_sites
+from gauntlet.harness.settings.instrumented_etcd_environment import delayed_sites
 from gauntlet.harness.targets import Target
 from gauntlet.harness.targets.instrumented_etcd.coverage import collect
 from gauntlet.harness.targets.machine.data_files import remove_data

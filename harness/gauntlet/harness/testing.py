@@ -41,7 +41,7 @@ from gauntlet.harness.engine.planning.prepare import PreparedRun, prepare, stand
 from gauntlet.harness.engine.progress import Observer, Stop
 from gauntlet.harness.errors import HarnessError, RunFailed
 from gauntlet.harness.faults.fault import ROOT
-from gauntlet.harness.faults.injection.with_blocks import Blocks
+from gauntlet.harness.faults.injection.scenario_controlled_faults import Blocks
 from gauntlet.harness.plan import (
     DEFAULT,
     DEFAULT_FAULTS,
@@ -58,16 +58,16 @@ from gauntlet.harness.scenario.scenario import Scenario
 from gauntlet.harness.scenario.sync_and_async import Sync
 from gauntlet.harness.scenario.typed_keywords import RunOptions, ScenarioOptions
 from gauntlet.harness.settings.applicability import OF_A_WORKLOAD
+from gauntlet.harness.settings.calling_test_interface import Owner
 from gauntlet.harness.settings.option_declaration import Scope
 from gauntlet.harness.settings.options import OPTIONS, names_in
-from gauntlet.harness.settings.owning_test import Owner
 from gauntlet.harness.settings.resolve import from_code, resolve
 from gauntlet.harness.targets import MemberDied, Target
 from gauntlet.harness.targets.current_members import death_in, follow_membership, without_members_down
 from gauntlet.harness.targets.machine.data_files import remove_data
 from gauntlet.harness.targets.provision import can_replace
 from gauntlet.harness.text.redaction import redact_logs
-from gauntlet.harness.tools.event_loop_runner import Runner
+from gauntlet.harness.tools.nestable_event_loop import Runner
 from gauntlet.harness.tools.tasks import ended, run_until_interrupted, shielded
 from porcupine.search import Verdict
 

@@ -12,7 +12,7 @@ from typing import TypeVar, cast
 from gauntlet.harness.targets.links import CLIENT, PEER, Link, Links
 from gauntlet.harness.targets.network.peer_switchboard_client import LinkCount
 from gauntlet.harness.toxiproxy.client import ProxyState, ToxicState, Toxiproxy, ToxiproxyRefused
-from gauntlet.harness.toxiproxy.toxics import DOWNSTREAM, UPSTREAM, check_attributes
+from gauntlet.harness.toxiproxy.toxic_schema import DOWNSTREAM, UPSTREAM, check_attributes
 from gauntlet.simulation.net import LinkState, Network
 from gauntlet.simulation.world import SECOND
 

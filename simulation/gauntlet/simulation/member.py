@@ -14,7 +14,7 @@ from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.targets.base import DiskCounts, Member, TargetError
 from gauntlet.harness.targets.health import Health, health_by_http
 from gauntlet.harness.targets.local.rejected_join import TURNED_AWAY
-from gauntlet.harness.targets.machine.power import PowerFailure, SharedPowerDisk
+from gauntlet.harness.targets.machine.simultaneous_power_loss import PowerFailure, SharedPowerDisk
 from gauntlet.harness.targets.machine.unsynced_file import in_words
 from gauntlet.harness.targets.member import note_health, version_by_http
 from gauntlet.harness.targets.member_parts import (

@@ -20,7 +20,7 @@ from gauntlet.harness.cli.terminal.result import headline
 from gauntlet.harness.hunt.properties import PropertyCounts, linearizability_bugs
 from gauntlet.harness.hunt.simulate import campaign
 from gauntlet.harness.plan import SIMULATED, PlanError
-from gauntlet.harness.records.properties import UNREQUIRED
+from gauntlet.harness.records.property_results import UNREQUIRED
 from gauntlet.harness.records.rundir import RunDirectory
 from gauntlet.harness.records.schema import WentThrough, results_of
 from gauntlet.harness.run import summary_of

@@ -5,10 +5,10 @@ import re
 import pytest
 from gauntlet.checkers.facts import Facts
 from gauntlet.checkers.verdict import CheckResult, UnknownCause
-from gauntlet.harness.analysis.check_inputs import Cluster
+from gauntlet.harness.analysis.run_context import Cluster
 from gauntlet.harness.analysis.undecided import add_untested, why_undecided
 from gauntlet.harness.plan import Plan
-from gauntlet.harness.records.properties import PropertyResult, State
+from gauntlet.harness.records.property_results import PropertyResult, State
 from gauntlet.harness.records.schema import Account, Incident, Machine, Members, Results, WentThrough
 from gauntlet.harness.settings.options import OPTIONS
 from gauntlet.harness.testing import Settings, run_once

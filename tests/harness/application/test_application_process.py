@@ -109,7 +109,7 @@ def test_pause_kill_and_stop_reach_daemons_that_ignore_sigterm(started):
 
 
 def test_nothing_outlives_a_killed_harness():
-    supervisor = shlex.join([sys.executable, *process.supervisor.python_arguments()])
+    supervisor = shlex.join([sys.executable, *process.process_tree_reaper.python_arguments()])
     command = ["sh", "-c", f'{supervisor} $$ 60 sh -c "$0"; exit', f"{DAEMON} sleep 60"]
     with subprocess.Popen(command, stdout=subprocess.PIPE) as harness:
         daemon = int(harness.stdout.readline().split()[1])

@@ -29,7 +29,7 @@ from gauntlet.harness.targets import TargetOptions, create_target
 from gauntlet.harness.targets.links import Toxic
 from gauntlet.harness.tools.cache import ToolError
 from gauntlet.harness.tools.find import find_benchmark
-from gauntlet.harness.toxiproxy.toxics import UPSTREAM
+from gauntlet.harness.toxiproxy.toxic_schema import UPSTREAM
 from support.needs import need
 
 pytestmark = [pytest.mark.nightly, pytest.mark.alone]

@@ -18,7 +18,7 @@ from gauntlet.harness.cli.terminal import result as cli_result
 from gauntlet.harness.cli.text_layout import columns, command, folded
 from gauntlet.harness.faults import known_faults
 from gauntlet.harness.records.rundir import RunDirectory
-from gauntlet.harness.report.details import FAILURES
+from gauntlet.harness.report.verbose_figures import FAILURES
 from gauntlet.harness.run import conclude
 from gauntlet.workloads.registry import workloads
 

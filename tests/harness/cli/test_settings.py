@@ -14,7 +14,7 @@ from gauntlet.harness.faults.planning.plan_file import read_plan
 from gauntlet.harness.plan import Plan, describe_target
 from gauntlet.harness.settings.project import KEYS, target_from
 from gauntlet.harness.settings.pyproject_table import read_config
-from gauntlet.harness.transport.credentials import Credentials
+from gauntlet.harness.transport.load_credentials import Credentials
 
 GONE = "etcd:./gone/etcd"
 PLAN = '[[phase]]\n[[phase.fault]]\nname = "pause"\nseconds = "500ms"\n'

@@ -9,7 +9,7 @@ import pytest
 import yaml
 from gauntlet.harness import cli
 from gauntlet.harness.cli.short_help import FIRST_DAY
-from gauntlet.harness.targets.instrumented_etcd.overlay import SUPPORTED
+from gauntlet.harness.targets.instrumented_etcd.go_stdlib_overlay import SUPPORTED
 from gauntlet.harness.testing import HarnessError, Settings, run_once
 
 

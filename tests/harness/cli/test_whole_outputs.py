@@ -14,7 +14,12 @@ import pytest
 from gauntlet.harness.cli.terminal.result import body, headline
 from gauntlet.harness.cli.text_layout import folded
 from gauntlet.harness.faults.registry import APPLICATION, BUILT_IN, TRAFFIC, group_of
-from gauntlet.harness.plugin import attempt, module_cluster, strictness, summary  # noqa: F401  # see below
+from gauntlet.harness.plugin import (  # noqa: F401  # see below
+    module_cluster,
+    per_test_state,
+    strictness,
+    summary,
+)
 from gauntlet.harness.records.rundir import RunDirectory
 from gauntlet.harness.report import fault_words
 from gauntlet.harness.run import RunResult, conclude, summary_of

@@ -24,7 +24,7 @@ APPLICATION = """
 import asyncio, os, sys
 from pathlib import Path
 from gauntlet.harness.client import EtcdClient
-from gauntlet.harness.transport.credentials import Credentials
+from gauntlet.harness.transport.load_credentials import Credentials
 
 async def main():
     login = Credentials.read()

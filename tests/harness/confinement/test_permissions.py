@@ -21,7 +21,7 @@ from gauntlet.harness.conformance import (  # noqa: F401  # pytester would unloa
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.hunt import session, simulate
 from gauntlet.harness.plan import PlanError
-from gauntlet.harness.targets.external.endpoints import EndpointsTarget
+from gauntlet.harness.targets.external.endpoints_target import EndpointsTarget
 from gauntlet.harness.tools import watchdog
 from support.bystander import Bystander, real_etcd
 

@@ -16,7 +16,7 @@ from gauntlet.harness.records.schema import Hashes, Members
 from gauntlet.harness.settings.external_limits import Terms
 from gauntlet.harness.targets import Member, TargetOptions, create_target
 from gauntlet.harness.targets.external.examination import table
-from gauntlet.harness.targets.external.examination.survey import examine
+from gauntlet.harness.targets.external.examination.examine_cluster import examine
 from gauntlet.harness.targets.external.examination.wait_until_usable import examine_until_serving
 from gauntlet.harness.targets.external.unrecorded_client import Session
 from gauntlet.harness.targets.provision import attach

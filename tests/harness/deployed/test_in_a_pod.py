@@ -5,7 +5,7 @@ import subprocess
 
 import pytest
 from gauntlet.harness.cli import main
-from gauntlet.harness.transport.credentials import NOT_VERIFIED, SKIP_VERIFY, verifies_members
+from gauntlet.harness.transport.load_credentials import NOT_VERIFIED, SKIP_VERIFY, verifies_members
 from support import DEADLINE, etcdctl, free_ports, wait_until
 from support.authority import Authority
 from support.hosts import GAUNTLET

@@ -50,7 +50,7 @@ def observed(monkeypatch, tmp_path):
             faults.close()
 
         monkeypatch.setattr(
-            "gauntlet.harness.targets.external.examination.member_status.start_time", start_time
+            "gauntlet.harness.targets.external.examination.query_member.start_time", start_time
         )
         asyncio.run(main())
         return records

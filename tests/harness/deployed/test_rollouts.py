@@ -6,7 +6,7 @@ from contextlib import suppress
 import pytest
 from gauntlet.harness.errors import RunFailed
 from gauntlet.harness.plan import Plan, PlanError
-from gauntlet.harness.report.details import downtime_words
+from gauntlet.harness.report.verbose_figures import downtime_words
 from gauntlet.harness.testing import ClusterUnderTest, Settings
 from support import wait_until
 from support.hosts import NEEDS, SPARE, Hosts, reference

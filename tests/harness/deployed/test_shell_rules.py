@@ -17,14 +17,14 @@ from gauntlet.harness.faults.kinds.process import Pause
 from gauntlet.harness.faults.quorum_guard import Roll
 from gauntlet.harness.faults.registry import GROUPS
 from gauntlet.harness.faults.shell.faults import ShellFault
-from gauntlet.harness.faults.shell.find_member import Wanted, peer_urls, read_survey
+from gauntlet.harness.faults.shell.find_member_process import Wanted, peer_urls, read_survey
 from gauntlet.harness.faults.shell.placeholders import fill_shell
 from gauntlet.harness.hunt.draw import commanded, drawn
 from gauntlet.harness.plan import NotPossible, Plan
 from gauntlet.harness.records.examination import Examination, ListedMember
 from gauntlet.harness.records.schema import FaultRecord, Members
 from gauntlet.harness.targets import TargetError
-from gauntlet.harness.targets.external.examination import member_status
+from gauntlet.harness.targets.external.examination import query_member
 from gauntlet.harness.targets.metrics import Metrics
 from gauntlet.workloads.suites import test_suites
 
@@ -241,7 +241,7 @@ def test_a_voter_without_an_endpoint_never_counts_as_up(size, listed, metric, by
     monkeypatch.setattr(quorum_guard, "PATIENCE_SECONDS", 0)
     monkeypatch.setattr(quorum_guard, "listed_members", AsyncMock(return_value=voters))
     monkeypatch.setattr(quorum_guard, "examination_of", lambda _target: Examination())
-    monkeypatch.setattr(member_status, "metrics_if_any", AsyncMock(return_value=Metrics(page.decode())))
+    monkeypatch.setattr(query_member, "metrics_if_any", AsyncMock(return_value=Metrics(page.decode())))
     target = Mock(members=seen)
     fault = Pause("f1", {}, RunContext(target, observer=observer, await_quorum=None))
     protecting = quorum_guard.protect_quorum(fault, ["m1"], trust_unseen=by_command)

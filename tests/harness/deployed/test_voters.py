@@ -31,8 +31,8 @@ from gauntlet.harness.targets import TargetOptions, create_target
 from gauntlet.harness.targets.authenticated_connection import UserConnection
 from gauntlet.harness.targets.base import wait_for_members
 from gauntlet.harness.targets.external.examination import table
-from gauntlet.harness.targets.external.examination.member_status import Lookout
-from gauntlet.harness.targets.external.examination.voters import missing_voters
+from gauntlet.harness.targets.external.examination.query_member import Lookout
+from gauntlet.harness.targets.external.examination.voter_states import missing_voters
 from gauntlet.harness.targets.external.unrecorded_client import Session
 from gauntlet.harness.targets.private_state import state_of
 from gauntlet.harness.targets.provision import attach

@@ -10,7 +10,7 @@ from gauntlet.harness.faults.kinds.network import LinkFault
 from gauntlet.harness.faults.link_traffic_check import RECENT_SECONDS, UNUSED, LinkUse
 from gauntlet.harness.records.rundir import RunDirectory
 from gauntlet.harness.targets.links import PEER, Links
-from gauntlet.harness.targets.local.container_links import ContainerLinks
+from gauntlet.harness.targets.local.container_traffic_counts import ContainerLinks
 from gauntlet.harness.targets.metrics import Metrics
 from gauntlet.harness.targets.network.peer_switchboard_client import LinkCount
 from gauntlet.harness.testing import ClusterUnderTest, RunFailed, Settings
@@ -204,5 +204,5 @@ def test_containers_are_counted_by_their_metrics(monkeypatch):
         members["m1"].sent, members["m2"].sent = 130, 0  # m2 has restarted
         assert await sent(links) == {("m2", "m1"): 30}
 
-    monkeypatch.setattr("gauntlet.harness.targets.local.container_links.read_metrics", metrics_of)
+    monkeypatch.setattr("gauntlet.harness.targets.local.container_traffic_counts.read_metrics", metrics_of)
     asyncio.run(main())

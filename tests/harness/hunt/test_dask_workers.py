@@ -16,7 +16,7 @@ from distributed import KilledWorker, LocalCluster
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.hunt.attempt import Outcome
 from gauntlet.harness.hunt.dask_workers import Machines, run_on_worker
-from gauntlet.harness.hunt.user_modules import pack
+from gauntlet.harness.hunt.send_user_modules import pack
 from gauntlet.harness.hunt.workers import WorkersLost
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.records.rundir import RunDirectory

@@ -11,7 +11,7 @@ from gauntlet.harness.faults.planning.episode import FAIL, Episode
 from gauntlet.harness.hunt.directory import TABLE, HuntDirectory
 from gauntlet.harness.hunt.draw import for_episodes, has_episodes
 from gauntlet.harness.hunt.episode_choice import Aim
-from gauntlet.harness.hunt.episode_statistics import Table
+from gauntlet.harness.hunt.episode_coverage_feedback import Table
 from gauntlet.harness.hunt.interruption_choice import CRASHES
 from support.pretended_etcd import MAIN_LOOP, TARGET, played
 

@@ -9,7 +9,7 @@ from pathlib import Path
 from zipfile import ZipFile
 
 import pytest
-from gauntlet.harness.hunt.user_modules import named_modules, pack, use
+from gauntlet.harness.hunt.send_user_modules import named_modules, pack, use
 from gauntlet.harness.plan import Plan
 
 

@@ -10,8 +10,8 @@ from gauntlet.checkers.guarantees import Finding
 from gauntlet.checkers.registry import by_name
 from gauntlet.checkers.verdict import CheckResult
 from gauntlet.harness.known_bugs.harmless_bugs import ENDLESS_TTL
+from gauntlet.harness.known_bugs.logged_process_activity import Lives
 from gauntlet.harness.known_bugs.matching import affecting, recognise
-from gauntlet.harness.known_bugs.process_lifetimes import Lives
 from support.history_lines import SECOND, Line, answer, call, fault, run_of
 
 GRANT = call("Lease/LeaseGrant", 1, {"ID": 7, "TTL": 20}, answer(1, ID=7, TTL=20))

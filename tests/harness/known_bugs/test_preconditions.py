@@ -28,8 +28,8 @@ from gauntlet.harness.known_bugs import symptoms
 from gauntlet.harness.known_bugs.entry import KnownBug
 from gauntlet.harness.known_bugs.harmless_bugs import ENDLESS_TTL
 from gauntlet.harness.known_bugs.hints import Lookalikes
+from gauntlet.harness.known_bugs.logged_process_activity import Lives
 from gauntlet.harness.known_bugs.matching import affecting, recognise
-from gauntlet.harness.known_bugs.process_lifetimes import Lives
 from gauntlet.harness.known_bugs.table import BY_REFERENCE, KNOWN_BUGS
 from gauntlet.harness.known_bugs.version_time_ranges import while_it_ran
 from gauntlet.harness.records.schema import FaultRecord

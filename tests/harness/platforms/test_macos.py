@@ -10,7 +10,7 @@ import time
 import psutil
 import pytest
 import support
-from gauntlet.harness.application import supervisor
+from gauntlet.harness.application import process_tree_reaper
 from gauntlet.harness.tools.process_info import process_state
 from support.needs import need
 from support.platforms import MACOS, environment_of, python_on
@@ -140,7 +140,9 @@ def test_no_process_of_a_service_is_left(ending):
     """Both ignore SIGTERM. One is an orphan, and the other has left the session."""
     leave = "import os, time; os.setsid(); print(os.getpid(), flush=True); time.sleep(600)"
     service = f"(trap '' TERM; sleep 600 & echo $!); (trap '' TERM; exec \"$0\" -Sc '{leave}') & wait"
-    python = shlex.join([sys.executable, "-P", *supervisor.python_arguments()[2:]])  # without -I and -S
+    python = shlex.join(
+        [sys.executable, "-P", *process_tree_reaper.python_arguments()[2:]]
+    )  # without -I and -S
     command = ["sh", "-c", f'{python} $$ 0.1 sh -c "$0" "$1"; exit', service, sys.executable]
     with subprocess.Popen(command, env=environment_of(MACOS), stdout=subprocess.PIPE) as harness:
         pids = [int(harness.stdout.readline()) for _ in range(2)]

@@ -12,7 +12,7 @@ import pytest
 from gauntlet.harness.application.process import Copy
 from gauntlet.harness.bench import generator_process
 from gauntlet.harness.errors import HarnessError
-from gauntlet.harness.targets.machine import disk
+from gauntlet.harness.targets.machine import strace_disk_faults
 from gauntlet.harness.targets.network.peer_switchboard_client import SwitchboardClient
 from gauntlet.harness.tools import process_info
 from gauntlet.reference.server.system import SystemFiles
@@ -20,7 +20,7 @@ from gauntlet.reference.server.system import SystemFiles
 
 def test_linux_without_proc_says_so_at_once(tmp_path, monkeypatch):
     monkeypatch.setattr(process_info, "_OWN_STATUS", tmp_path / "missing")
-    assert disk.missing_for_tracing() == "a mounted /proc"
+    assert strace_disk_faults.missing_for_tracing() == "a mounted /proc"
     address = ("127.0.0.1", 0)
     with pytest.raises(HarnessError, match="needs a mounted /proc"):
         asyncio.run(SwitchboardClient(tmp_path / "log").start({"m1": address}, {("m2", "m1"): address}))

@@ -18,7 +18,7 @@ from gauntlet.harness.records.rundir import RunDirectoryError
 from gauntlet.harness.report import write_report
 from gauntlet.harness.report.chart_data import load_run, points
 from gauntlet.harness.report.tables import _latencies
-from gauntlet.harness.report.timeline import timeline
+from gauntlet.harness.report.violation_timeline import timeline
 
 Record = dict[str, Any]
 SECOND = 1_000_000_000

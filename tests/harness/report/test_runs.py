@@ -13,7 +13,7 @@ import pytest
 from gauntlet.harness.cli import call
 from gauntlet.harness.records.pytest_attempts import RecordedTest
 from gauntlet.harness.records.run_listing import find_runs
-from gauntlet.harness.report.pytest_page import write_test
+from gauntlet.harness.report.single_test_page import write_test
 
 Capture = pytest.CaptureFixture[str]
 

@@ -6,7 +6,7 @@ import threading
 
 import pytest
 from gauntlet.harness.testing import ClusterUnderTest, Settings, run_once
-from gauntlet.harness.tools.event_loop_runner import Runner
+from gauntlet.harness.tools.nestable_event_loop import Runner
 from support import until
 
 QUICK = {"workload": "register", "faults": "none", "duration": "1s", "rate": 100, "clients": 3, "nodes": 1}

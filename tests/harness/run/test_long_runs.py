@@ -27,7 +27,7 @@ from gauntlet.harness.plan import SIMULATED, Plan, PlanError
 from gauntlet.harness.records.json_lines import LineWriter
 from gauntlet.harness.records.run_listing import find_runs
 from gauntlet.harness.records.rundir import RunDirectory, RunDirectoryError
-from gauntlet.harness.report.details import epoch_words
+from gauntlet.harness.report.verbose_figures import epoch_words
 from gauntlet.harness.run import conclude
 from gauntlet.harness.testing import ClusterUnderTest, Settings, run_once
 from gauntlet.reference.apply import StateMachine

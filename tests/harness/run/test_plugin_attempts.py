@@ -11,7 +11,11 @@ import xml.etree.ElementTree as ElementTree
 import pytest
 import support
 from gauntlet.harness.cli import call
-from gauntlet.harness.plugin import attempt, module_cluster, strictness  # noqa: F401  # see below
+from gauntlet.harness.plugin import (  # noqa: F401  # see below
+    module_cluster,
+    per_test_state,
+    strictness,
+)
 from gauntlet.simulation import target  # noqa: F401  # see below
 
 # The unused imports load those modules now: pytester unloads any that a session within it imports first.

@@ -1,7 +1,11 @@
 """Nothing passes silently: with `strict-tests` it fails, and without that it passes with a warning."""
 
 import pytest
-from gauntlet.harness.plugin import attempt, module_cluster, strictness  # noqa: F401  # see below
+from gauntlet.harness.plugin import (  # noqa: F401  # see below
+    module_cluster,
+    per_test_state,
+    strictness,
+)
 from gauntlet.harness.plugin.marks import why_unapplied
 from gauntlet.harness.scenario.typed_keywords import RunOptions, ScenarioOptions
 from gauntlet.harness.settings.options import OPTIONS

@@ -27,7 +27,7 @@ from gauntlet.harness.settings.option_declaration import Scope
 from gauntlet.harness.settings.options import OPTIONS, names_in
 from gauntlet.harness.settings.pytest_options import PLAN_OPTIONS
 from gauntlet.harness.targets import TargetSpecError, provision
-from gauntlet.harness.targets.external.endpoints import EndpointsTarget
+from gauntlet.harness.targets.external.endpoints_target import EndpointsTarget
 from gauntlet.harness.targets.local.cluster import LocalCluster
 from gauntlet.harness.tools import watchdog
 from gauntlet.simulation.etcd.target import SimulatedEtcd

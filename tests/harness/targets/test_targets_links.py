@@ -13,7 +13,7 @@ import pytest
 from gauntlet.harness.targets.links import CLIENT, PEER, SWALLOW_DOWN, Links, Toxic
 from gauntlet.harness.toxiproxy.client import ToxiproxyRefused
 from gauntlet.harness.toxiproxy.launch import start_toxiproxy
-from gauntlet.harness.toxiproxy.toxics import InvalidToxic
+from gauntlet.harness.toxiproxy.toxic_schema import InvalidToxic
 from support import DEADLINE
 
 pytestmark = pytest.mark.integration

@@ -24,7 +24,7 @@ from gauntlet.harness.text.redaction import (
     remember,
     remember_arguments,
 )
-from gauntlet.harness.transport.credentials import Credentials
+from gauntlet.harness.transport.load_credentials import Credentials
 
 SECRET = "s3cr3t,Xy"
 

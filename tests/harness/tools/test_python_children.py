@@ -31,7 +31,9 @@ if __name__ == "__main__":
 
 def test_one_module_starts_python():
     sources = [path for root in ("harness", "simulation", "workloads") for path in (TOP / root).rglob("*.py")]
-    assert [path.name for path in sources if "sys.executable" in path.read_text()] == ["python.py"]
+    assert [path.name for path in sources if "sys.executable" in path.read_text()] == [
+        "safe_python_launch.py"
+    ]
 
 
 @pytest.mark.integration

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from gauntlet.harness.settings.target_spec import NEWEST
 from gauntlet.harness.targets.local.member_programs import Etcd, MemberPlan
-from gauntlet.harness.tools import build, cache
+from gauntlet.harness.tools import build_upstream_programs, cache
 from gauntlet.harness.tools.cache import ToolError
 from gauntlet.harness.tools.find import find_etcd, find_toxiproxy, known_programs
 
@@ -41,7 +41,7 @@ def test_path_counts_when_its_version_is_the_one(bare: Path, script: Script) -> 
 
 def test_a_minor_version_is_installed_as_its_newest_patch(bare: Path, script: Script) -> None:
     cached = script(cache.cache_folder() / "etcd" / NEWEST["3.6"] / "etcd", said(NEWEST["3.6"]))
-    assert build.install("etcd@3.6", print) == cached
+    assert build_upstream_programs.install("etcd@3.6", print) == cached
 
 
 def test_the_cache_comes_first(bare: Path, script: Script) -> None:
@@ -82,7 +82,7 @@ def test_only_a_dependency_that_needs_it_gets_a_build_tag(
     bare: Path, script: Script, x_net: str, is_tagged: bool
 ) -> None:
     script(bare / "go", f'[ "$1" = list ] && echo {x_net}\necho "$*" >> {bare}/calls\n{GO}')
-    build.install("etcd@3.8.0-alpha.0", print)
+    build_upstream_programs.install("etcd@3.8.0-alpha.0", print)
     assert ("-tags=http2legacy" in (bare / "calls").read_text()) == is_tagged
 
 
@@ -140,7 +140,7 @@ def test_what_is_missing_is_built_with_a_word(bare: Path, script: Script) -> Non
 def test_a_failed_build_leaves_nothing(bare: Path, script: Script, spec: str, message: str) -> None:
     script(bare / "go", GO)
     with pytest.raises(ToolError, match=message) as caught:
-        build.install(spec, print)
+        build_upstream_programs.install(spec, print)
     assert "\n" not in str(caught.value)
     assert cache.versions("etcd") == cache.versions("toxiproxy") == []
     folder = cache.cache_folder()
@@ -152,15 +152,15 @@ def test_the_load_tool_of_a_release_whose_root_module_is_not_served(bare: Path, 
     """Proxies serve etcd's server and client of every release, and the root module of some."""
     refusal = "case \"$*\" in *etcd/v3@v*) echo '403 Forbidden: not available' >&2; exit 1;; esac"
     script(bare / "go", refusal + GO)
-    path = build.install("benchmark@3.7.4", print)
+    path = build_upstream_programs.install("benchmark@3.7.4", print)
     assert path == cache.cache_folder() / "benchmark" / "3.7.4" / "benchmark"
     with pytest.raises(ToolError, match="no such version"):
-        build.install("benchmark@3.7.99", print)
+        build_upstream_programs.install("benchmark@3.7.99", print)
 
 
 def test_without_go(bare: Path) -> None:
     with pytest.raises(ToolError, match="needs Go, and there is no `go` on PATH"):
-        build.install("etcd@3.7.1", print)
+        build_upstream_programs.install("etcd@3.7.1", print)
 
 
 def test_an_interrupted_build_is_not_taken_for_a_whole_one(bare: Path) -> None:
@@ -187,7 +187,7 @@ def test_two_builders_of_one_version(bare: Path) -> None:
 def test_toxiproxy_on_path_and_in_the_cache(bare: Path, script: Script) -> None:
     assert find_toxiproxy() is None
     script(bare / "go", GO)
-    build.install("toxiproxy", print)
+    build_upstream_programs.install("toxiproxy", print)
     found = find_toxiproxy()
     assert found is not None
     assert found.origin == "cache"
@@ -205,7 +205,7 @@ def test_what_is_known(bare: Path, script: Script) -> None:
     script(bare / "go", GO)
     lines: list[str] = []
     for tool in ("etcd@3.6.1", "etcd@v3.6.1", "toxiproxy"):
-        build.install(tool, lines.append)
+        build_upstream_programs.install(tool, lines.append)
     assert "etcd 3.6.1: building etcdutl" in lines
     assert any("is there already" in line for line in lines)
     script(bare / "etcd", said("3.5.7"))
@@ -213,18 +213,18 @@ def test_what_is_known(bare: Path, script: Script) -> None:
     assert found == {
         ("etcd", "3.6.1", "cache"),
         ("etcd", "3.5.7", "PATH"),
-        ("toxiproxy-server", build.TOXIPROXY_VERSION, "cache"),
+        ("toxiproxy-server", build_upstream_programs.TOXIPROXY_VERSION, "cache"),
     }
 
 
 @pytest.mark.nightly
 def test_a_real_build(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     try:
-        build.find_go("a test")
+        build_upstream_programs.find_go("a test")
     except ToolError as error:
         pytest.skip(str(error))
     monkeypatch.setenv("GAUNTLET_CACHE", str(tmp_path))
-    path = build.install("toxiproxy", print)
+    path = build_upstream_programs.install("toxiproxy", print)
     assert "toxiproxy-server" in (cache.output_of([str(path), "-version"]) or "")
     with pytest.raises(ToolError, match="no such version"):
-        build.install("toxiproxy@2.999.0", print)
+        build_upstream_programs.install("toxiproxy@2.999.0", print)

@@ -4,7 +4,7 @@ import io
 from http.server import SimpleHTTPRequestHandler
 
 import pytest
-from gauntlet.harness.tools import build, cache, releases
+from gauntlet.harness.tools import build_upstream_programs, cache, releases
 from gauntlet.harness.tools.find import find_etcd
 from support.release_mirror import publish, serving
 
@@ -56,11 +56,11 @@ def test_it_is_downloaded_once(spec, system, machine, path, checksums, name, pro
     monkeypatch.setattr("sys.platform", system)
     monkeypatch.setattr("platform.machine", lambda: machine)
     publish(tmp_path / path, checksums, name, program)
-    installed = build.install(spec, print)
+    installed = build_upstream_programs.install(spec, print)
     assert cache.ask([str(installed)]) == "released\n"
     assert [each for each in cache.cache_folder().rglob("*") if each.is_file()] == [installed]
     (tmp_path / path).unlink()
-    assert build.install(spec, print) == installed
+    assert build_upstream_programs.install(spec, print) == installed
 
 
 @pytest.mark.integration

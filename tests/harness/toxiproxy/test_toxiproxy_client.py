@@ -19,7 +19,7 @@ from gauntlet.harness.toxiproxy.client import (
     ToxiproxyRefused,
     ToxiproxyUnreachable,
 )
-from gauntlet.harness.toxiproxy.toxics import TYPES, InvalidToxic
+from gauntlet.harness.toxiproxy.toxic_schema import TYPES, InvalidToxic
 
 
 @pytest.fixture

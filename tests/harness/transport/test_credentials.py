@@ -3,7 +3,7 @@
 from pathlib import Path
 
 import pytest
-from gauntlet.harness.transport.credentials import Credentials, CredentialsError
+from gauntlet.harness.transport.load_credentials import Credentials, CredentialsError
 
 
 def test_credentials(tmp_path: Path) -> None:

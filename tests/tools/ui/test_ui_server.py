@@ -11,7 +11,7 @@ import pytest
 import requests
 import support
 from gauntlet.harness import cli
-from gauntlet.harness.cli.terminal.serve_ui import serving
+from gauntlet.harness.cli.terminal.start_web_ui import serving
 from gauntlet.harness.targets.local.certificates import make_certificates
 from gauntlet.ui import kv, leases, tree
 from gauntlet.ui.client import Client

@@ -20,7 +20,7 @@ from gauntlet.harness.analysis.run_checks import Checked
 from gauntlet.harness.analysis.undecided import add_untested, why_undecided
 from gauntlet.harness.analysis.verdict import add_error, as_required, decide
 from gauntlet.harness.plan import Plan
-from gauntlet.harness.records.program_versions import gauntlet_version
+from gauntlet.harness.records.harness_versions import gauntlet_version
 from gauntlet.harness.records.rundir import (
     EPOCH_OF,
     SPOILED_BY,

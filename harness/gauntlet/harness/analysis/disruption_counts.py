@@ -13,7 +13,7 @@ from gauntlet.checkers.facts import Facts
 from gauntlet.checkers.history import Run
 from gauntlet.checkers.run import CARRIED
 from gauntlet.checkers.service.downtime import longest_gap_ns
-from gauntlet.harness.analysis.check_inputs import Cluster
+from gauntlet.harness.analysis.run_context import Cluster
 from gauntlet.harness.faults.observers.outside_faults import ABSENT_SECONDS
 from gauntlet.harness.records import earlier_releases
 from gauntlet.harness.records.rundir import RunDirectory

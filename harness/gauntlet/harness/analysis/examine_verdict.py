@@ -10,9 +10,13 @@ from typing import NamedTuple
 from gauntlet.harness.known_bugs.table import GRAVE
 from gauntlet.harness.records.examination import Comparison, Examination, Severity, State, in_a_line
 from gauntlet.harness.targets.base import Target, TargetError
-from gauntlet.harness.targets.external.endpoints import describe_members
-from gauntlet.harness.targets.external.examination.survey import IS_A_LEARNER, NO_SPACE_REMEDY, surveyed
-from gauntlet.harness.targets.external.examination.voters import missing_voters
+from gauntlet.harness.targets.external.endpoints_target import describe_members
+from gauntlet.harness.targets.external.examination.examine_cluster import (
+    IS_A_LEARNER,
+    NO_SPACE_REMEDY,
+    surveyed,
+)
+from gauntlet.harness.targets.external.examination.voter_states import missing_voters
 from gauntlet.harness.targets.external.is_etcd import identified_versions
 from gauntlet.harness.targets.private_state import state_of
 from porcupine.search import Verdict

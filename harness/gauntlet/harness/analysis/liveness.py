@@ -18,7 +18,7 @@ from gauntlet.checkers.service.silence import (
     stalled_watches,
 )
 from gauntlet.checkers.verdict import CheckResult, UnknownCause
-from gauntlet.harness.analysis.check_inputs import Cluster
+from gauntlet.harness.analysis.run_context import Cluster
 from gauntlet.harness.errors import printable
 from gauntlet.harness.faults.kinds.leaderless import ELECTION_TIMEOUTS, ENDED, OPEN
 from gauntlet.harness.records.examination import Examination, VoterState

@@ -15,7 +15,7 @@ from gauntlet.harness.analysis.disruption_counts import in_total
 from gauntlet.harness.analysis.epoch_totals import added_up
 from gauntlet.harness.analysis.properties import Properties, derive
 from gauntlet.harness.analysis.requested_faults import account
-from gauntlet.harness.analysis.time_resolution import of_epochs
+from gauntlet.harness.analysis.shortest_detectable_race import of_epochs
 from gauntlet.harness.errors import counted
 from gauntlet.harness.known_bugs.table import SPOILS_THE_RUN
 from gauntlet.harness.plan import Plan

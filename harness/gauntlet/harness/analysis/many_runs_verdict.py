@@ -20,7 +20,7 @@ from typing import Final
 
 from gauntlet.checkers.guarantees import listed
 from gauntlet.harness.errors import counted
-from gauntlet.harness.records.properties import UNREQUIRED
+from gauntlet.harness.records.property_results import UNREQUIRED
 from porcupine.search import Verdict
 
 _MOST_CAVEATS: Final = 3  # that the line of a verdict spells out

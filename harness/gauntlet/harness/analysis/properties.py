@@ -27,7 +27,7 @@ from gauntlet.checkers.traits import Trait
 from gauntlet.checkers.verdict import CheckResult
 from gauntlet.harness.errors import counted
 from gauntlet.harness.known_bugs.table import BY_REFERENCE, SPOILS_THE_RUN
-from gauntlet.harness.records.properties import MetBug, PropertyResult, State
+from gauntlet.harness.records.property_results import MetBug, PropertyResult, State
 from gauntlet.harness.records.schema import Results, WentThrough
 from porcupine.search import Verdict
 

@@ -25,8 +25,8 @@ from gauntlet.harness.analysis.member_logs import (
 from gauntlet.harness.analysis.planned_checks import planned
 from gauntlet.harness.analysis.timed_logs import Logs, read_logs
 from gauntlet.harness.known_bugs.hints import Lookalikes
+from gauntlet.harness.known_bugs.logged_process_activity import Lives
 from gauntlet.harness.known_bugs.matching import affecting, avoided, recognise
-from gauntlet.harness.known_bugs.process_lifetimes import Lives
 from gauntlet.harness.known_bugs.version_time_ranges import while_it_ran
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.records.format_versions import Format

@@ -14,7 +14,6 @@ from gauntlet.checkers.registry import BESIDE, UnknownCheck, applied, find
 from gauntlet.checkers.verdict import CheckResult
 from gauntlet.harness.analysis.application_verdict import APPLICATION
 from gauntlet.harness.analysis.check_budget import limit
-from gauntlet.harness.analysis.check_inputs import Cluster
 from gauntlet.harness.analysis.cluster_checks import MEMBER_CHECKS
 from gauntlet.harness.analysis.disruption_counts import went_through
 from gauntlet.harness.analysis.hidden_settings import advice_on_settings, weakened_rules
@@ -24,7 +23,8 @@ from gauntlet.harness.analysis.member_logs import (
 from gauntlet.harness.analysis.planned_checks import planned_checks
 from gauntlet.harness.analysis.reading import SavedRun
 from gauntlet.harness.analysis.requested_faults import discount_unjudged, needed_checks
-from gauntlet.harness.analysis.time_resolution import resolution_of
+from gauntlet.harness.analysis.run_context import Cluster
+from gauntlet.harness.analysis.shortest_detectable_race import resolution_of
 from gauntlet.harness.known_bugs.hints import Lookalikes
 from gauntlet.harness.records.rundir import (
     EPOCH_OF,
@@ -38,7 +38,7 @@ from gauntlet.harness.records.schema import (
     WentThrough,
     sharp_phases_of,
 )
-from gauntlet.harness.settings.instrumentation import named_in_vain
+from gauntlet.harness.settings.instrumented_etcd_environment import named_in_vain
 from gauntlet.workloads.sizes import Sizes
 from porcupine.history import HistoryError
 from porcupine.search import Verdict

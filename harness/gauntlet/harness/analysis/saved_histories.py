@@ -52,7 +52,7 @@ from porcupine.verify import CertificateError
 
 if TYPE_CHECKING:
     from gauntlet.checkers.certificates import Rechecked
-    from gauntlet.harness.records.properties import PropertyResult
+    from gauntlet.harness.records.property_results import PropertyResult
 
 RUN_DIRECTORY, ROBUSTNESS, REPORT = "run", "robustness", "robustness report"
 WATCHES = "watches"

@@ -19,7 +19,7 @@ from gauntlet.checkers.properties import APPLICATION, Property
 from gauntlet.checkers.registry import FAILED
 from gauntlet.checkers.service.stats import ENOUGH
 from gauntlet.checkers.verdict import EXIT_CODES, UNKNOWN_CAUSE, CheckResult, UnknownCause
-from gauntlet.harness.analysis.check_inputs import Cluster
+from gauntlet.harness.analysis.run_context import Cluster
 from gauntlet.harness.analysis.verdict import untested
 from gauntlet.harness.errors import counted
 from gauntlet.harness.faults.command import Command
@@ -29,7 +29,7 @@ from gauntlet.harness.records.schema import ANY_CALL, Members, Results, Undecide
 from gauntlet.harness.settings.external_limits import DISPOSABLE, MIB
 from gauntlet.harness.settings.options import Options
 from gauntlet.harness.targets.deadlines import FOR_EACH_MEMBER, RECOVERY_SECONDS
-from gauntlet.harness.targets.external.examination.survey import NO_SPACE_REMEDY
+from gauntlet.harness.targets.external.examination.examine_cluster import NO_SPACE_REMEDY
 from gauntlet.workloads.registry import BUILT_IN, MIXED, find
 from gauntlet.workloads.workload import Workload
 from porcupine.search import Verdict

@@ -11,7 +11,7 @@ from gauntlet.checkers.service.stats import LACKS_ONLY_CALLS
 from gauntlet.checkers.verdict import EXIT_CODES, CheckResult, overall
 from gauntlet.harness.analysis.application_verdict import COMMAND_FAILED
 from gauntlet.harness.known_bugs.table import SPOILS_THE_RUN
-from gauntlet.harness.records.properties import PropertyResult, State
+from gauntlet.harness.records.property_results import PropertyResult, State
 from gauntlet.harness.records.rundir import RunDirectory
 from gauntlet.harness.records.schema import Parts, Results, Undecided
 from porcupine.search import Verdict

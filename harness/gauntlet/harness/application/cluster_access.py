@@ -13,7 +13,7 @@ from gauntlet.harness.targets.base import Member, Target
 from gauntlet.harness.targets.network.socket_owner import Address
 from gauntlet.harness.tools.ports import PortPool
 from gauntlet.harness.tools.watchdog import scratch
-from gauntlet.harness.transport.credentials import Credentials
+from gauntlet.harness.transport.load_credentials import Credentials
 
 
 @dataclass(frozen=True, slots=True)

@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import Final
 
 from gauntlet.harness.application.process import Copy
-from gauntlet.harness.application.supervisor import descendants
+from gauntlet.harness.application.process_tree_reaper import descendants
 from gauntlet.harness.targets.base import Member
 from gauntlet.harness.targets.links import CLIENT, Links, links_through
 from gauntlet.harness.targets.network.socket_owner import Address, DialerLookup

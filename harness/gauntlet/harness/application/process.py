@@ -12,12 +12,12 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from typing import Final
 
-from gauntlet.harness.application import supervisor
+from gauntlet.harness.application import process_tree_reaper
 from gauntlet.harness.application.output import Output
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.records.schema import Ending, Exit
 from gauntlet.harness.tools.process_info import missing_for_inspecting
-from gauntlet.harness.tools.python import python_command
+from gauntlet.harness.tools.safe_python_launch import python_command
 from gauntlet.harness.tools.tasks import shielded
 
 GRACE_SECONDS: Final = 5.0  # between SIGTERM and SIGKILL
@@ -117,7 +117,7 @@ class Copy:
         process = self._supervisor
         if process is None or process.returncode is not None:
             return []
-        return supervisor.descendants(process.pid, self._session)
+        return process_tree_reaper.descendants(process.pid, self._session)
 
     async def start(self) -> None:
         await shielded(self._start())
@@ -126,7 +126,7 @@ class Copy:
         if missing := missing_for_inspecting():
             raise ApplicationError(f"running a command needs {missing}")
         self._session = None
-        script = python_command(*supervisor.python_arguments(), str(os.getpid()), str(GRACE_SECONDS))
+        script = python_command(*process_tree_reaper.python_arguments(), str(os.getpid()), str(GRACE_SECONDS))
         self._ending = Ending.EXITED
         process = self._supervisor = await asyncio.create_subprocess_exec(
             *script,
@@ -164,11 +164,11 @@ class Copy:
     def pause(self) -> None:
         stopped: set[int] = set()
         while forked := [pid for pid in self.pids() if pid not in stopped]:
-            supervisor.send(forked, signal.SIGSTOP)
+            process_tree_reaper.send(forked, signal.SIGSTOP)
             stopped.update(forked)
 
     def resume(self) -> None:
-        supervisor.send(reversed(self.pids()), signal.SIGCONT)
+        process_tree_reaper.send(reversed(self.pids()), signal.SIGCONT)
 
     async def kill(self) -> None:
         await shielded(self._end(Ending.KILLED, signal.SIGHUP))
@@ -179,7 +179,7 @@ class Copy:
     async def _end(self, ending: Ending, request: signal.Signals) -> None:
         self._ending = ending
         if self._supervisor is not None and self._supervisor.returncode is None:
-            supervisor.send([self._supervisor.pid], request)
+            process_tree_reaper.send([self._supervisor.pid], request)
         with suppress(TimeoutError):
             await asyncio.wait_for(self.wait(), GRACE_SECONDS + _KILL_SECONDS)
         if left := self.pids():

@@ -8,9 +8,9 @@ from typing import Any
 
 from gauntlet.harness.bench.conclusion import MARGIN, SAME, costs, ratios
 from gauntlet.harness.bench.confidence_intervals import ERROR_RATE
+from gauntlet.harness.bench.requested_rate_check import given_rates
 from gauntlet.harness.bench.results import FIGURES, Results
-from gauntlet.harness.bench.summary import conclusions
-from gauntlet.harness.bench.sustained_rates import given_rates
+from gauntlet.harness.bench.summary_sentences import conclusions
 from gauntlet.harness.bench.tables import warnings
 from gauntlet.harness.records.format_versions import OUTPUT_FORMAT
 

@@ -11,11 +11,11 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, Final, NamedTuple, Self
 
-from gauntlet.harness.bench.admin_operations import TIMED
 from gauntlet.harness.bench.background_activities import ACTIVITIES
-from gauntlet.harness.bench.beside_option import NAMED_LOADS, activities_of, companions_of
-from gauntlet.harness.bench.fault_activity import FaultActivity
+from gauntlet.harness.bench.background_fault import FaultActivity
+from gauntlet.harness.bench.background_option import NAMED_LOADS, activities_of, companions_of
 from gauntlet.harness.bench.loads import BUILT_IN, LOADS, Lease, Sizes, writes
+from gauntlet.harness.bench.operation_durations import TIMED
 from gauntlet.harness.bench.plan import AUTO, NONE, SHORT, BenchPlan, BenchPlanError, Usual
 from gauntlet.harness.errors import unknown
 from gauntlet.workloads.registry import find

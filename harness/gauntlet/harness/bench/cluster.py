@@ -12,13 +12,13 @@ from pathlib import Path
 from typing import Any
 
 from gauntlet.api.errors import RpcError
-from gauntlet.harness.bench.admin_operations import TIMED
 from gauntlet.harness.bench.background_activities import Scene
-from gauntlet.harness.bench.beside_option import activities_of, companions_of
+from gauntlet.harness.bench.background_fault import FaultActivity
+from gauntlet.harness.bench.background_option import activities_of, companions_of
 from gauntlet.harness.bench.cells import Part, parts_of
 from gauntlet.harness.bench.channel import Dialer, User
-from gauntlet.harness.bench.fault_activity import FaultActivity
 from gauntlet.harness.bench.generators import BenchError
+from gauntlet.harness.bench.operation_durations import TIMED
 from gauntlet.harness.bench.plan import BenchPlan
 from gauntlet.harness.bench.preloaded_keys import fill_mib, key_sets, keys_below
 from gauntlet.harness.bench.resource_meter import Cost, cost
@@ -37,8 +37,8 @@ from gauntlet.harness.targets.links import Toxic, with_spares
 from gauntlet.harness.targets.needs import ALL_LINKS, Needs
 from gauntlet.harness.targets.provision import lacks, provide
 from gauntlet.harness.text.target_names import for_people
-from gauntlet.harness.toxiproxy.toxics import DOWNSTREAM, UPSTREAM
-from gauntlet.harness.transport.credentials import Credentials
+from gauntlet.harness.toxiproxy.toxic_schema import DOWNSTREAM, UPSTREAM
+from gauntlet.harness.transport.load_credentials import Credentials
 
 Say = Callable[[str], None]
 

@@ -22,7 +22,7 @@ from gauntlet.harness.bench.loads import SETUP_SECONDS, writes
 from gauntlet.harness.bench.pausable_clock import Clock
 from gauntlet.harness.bench.request_loops import Window
 from gauntlet.harness.errors import HarnessError
-from gauntlet.harness.tools.python import python_command
+from gauntlet.harness.tools.safe_python_launch import python_command
 from gauntlet.harness.tools.spawn import spawn, tail
 from gauntlet.harness.tools.tasks import ended, readable, shielded
 

@@ -11,16 +11,22 @@ from pathlib import Path
 from typing import Final
 
 from gauntlet.api.errors import RpcError
-from gauntlet.harness.bench.admin_operations import TIMED, Timed
 from gauntlet.harness.bench.alternating_turns import Turns
 from gauntlet.harness.bench.background_activities import Scene
 from gauntlet.harness.bench.background_loads import duration_of, job_beside
-from gauntlet.harness.bench.beside_option import Progress, Span, activities_of, companions_of, run_activities
+from gauntlet.harness.bench.background_option import (
+    Progress,
+    Span,
+    activities_of,
+    companions_of,
+    run_activities,
+)
 from gauntlet.harness.bench.cells import KEEPS_UP, Cell, Part, climb, members, units_of, varied
 from gauntlet.harness.bench.cluster import BenchCluster, Say, needs_of, writing_cells
 from gauntlet.harness.bench.generator_job import Job
 from gauntlet.harness.bench.generators import OPEN_END, Generators, Load
 from gauntlet.harness.bench.legacy_alternation import Participant
+from gauntlet.harness.bench.operation_durations import TIMED, Timed
 from gauntlet.harness.bench.plan import AUTO, LEADER, BenchPlan
 from gauntlet.harness.bench.resource_meter import SETTLE_SECONDS, cpu_seconds, settle
 from gauntlet.harness.bench.results import CUT_SHORT, Kind, Sample

@@ -11,9 +11,9 @@ from gauntlet.harness.bench.cells import SIZES, Cell
 from gauntlet.harness.bench.conclusion import Ratio, ratios, svg_chart
 from gauntlet.harness.bench.heat_maps import heat_maps
 from gauntlet.harness.bench.latency_chart import latency_chart
+from gauntlet.harness.bench.requested_rate_check import given_rates
 from gauntlet.harness.bench.results import NEVER_MS, Results
-from gauntlet.harness.bench.summary import answers, conclusions
-from gauntlet.harness.bench.sustained_rates import given_rates
+from gauntlet.harness.bench.summary_sentences import answers, conclusions
 from gauntlet.harness.bench.tables import (
     COLUMNS,
     MORE,

@@ -19,8 +19,8 @@ from pathlib import Path
 from typing import Any
 
 from gauntlet.harness.bench.alternating_turns import distortion
+from gauntlet.harness.bench.background_option import activities_of
 from gauntlet.harness.bench.baseline import had_long_turns, suspended
-from gauntlet.harness.bench.beside_option import activities_of
 from gauntlet.harness.bench.cells import (
     Cell,
     Part,
@@ -40,7 +40,7 @@ from gauntlet.harness.bench.resource_meter import busy_share, fdatasync_ms
 from gauntlet.harness.bench.results import Results, Sample
 from gauntlet.harness.bench.setup_requests import concurrently
 from gauntlet.harness.confinement.write_budget import affordable
-from gauntlet.harness.records.program_versions import commit, versions
+from gauntlet.harness.records.harness_versions import commit, versions
 from gauntlet.harness.settings.external_limits import MIB, in_mib
 from gauntlet.harness.targets.local.etcd_proxies import LEASING
 from gauntlet.harness.text.redaction import redact_json

@@ -13,9 +13,9 @@ from gauntlet.harness.bench.conclusion import MARGIN, SHORT_WORDS, Ratio, costs,
 from gauntlet.harness.bench.confidence_intervals import ERROR_RATE
 from gauntlet.harness.bench.histogram import BEYOND
 from gauntlet.harness.bench.plan import SHORT
+from gauntlet.harness.bench.requested_rate_check import given_rates
 from gauntlet.harness.bench.results import CLIENT_BOUND, FIGURES, Results, in_digits
-from gauntlet.harness.bench.summary import answers
-from gauntlet.harness.bench.sustained_rates import given_rates
+from gauntlet.harness.bench.summary_sentences import answers
 from gauntlet.harness.bench.target_labels import reported_version, short_name
 from gauntlet.harness.errors import counted
 from gauntlet.harness.report import markdown_escaping

@@ -55,7 +55,7 @@ def main(context: click.Context, version: bool) -> None:
     `gauntlet run`: it needs nothing else, and ends with a verdict after about a minute.
     """
     if version:
-        from gauntlet.harness.records.program_versions import gauntlet_version
+        from gauntlet.harness.records.harness_versions import gauntlet_version
 
         click.echo(f"{PROGRAM} {gauntlet_version()}")
         context.exit()

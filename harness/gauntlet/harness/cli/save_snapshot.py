@@ -9,7 +9,7 @@ from pathlib import Path
 from gauntlet.api.errors import RpcError
 from gauntlet.api.snapshot_file import save_responses
 from gauntlet.harness.client import EtcdClient
-from gauntlet.harness.transport.credentials import Credentials, CredentialsError
+from gauntlet.harness.transport.load_credentials import Credentials, CredentialsError
 
 FAILED = 5  # etcdctl's exit code for a snapshot that did not come
 _CALL_SECONDS = 10.0

@@ -34,7 +34,7 @@ from gauntlet.harness.settings.external_limits import (
     probe_key,
 )
 from gauntlet.harness.targets.base import Target, TargetError
-from gauntlet.harness.targets.external.examination.survey import NO_SPACE_REMEDY
+from gauntlet.harness.targets.external.examination.examine_cluster import NO_SPACE_REMEDY
 from gauntlet.harness.targets.external.unrecorded_client import Session
 from gauntlet.harness.tools.tasks import ended, shielded
 

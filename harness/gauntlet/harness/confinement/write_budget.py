@@ -18,7 +18,7 @@ from gauntlet.harness.confinement.existing_keys import look_at_prefix
 from gauntlet.harness.records.examination import Severity, in_a_line
 from gauntlet.harness.settings.external_limits import MIB, Terms
 from gauntlet.harness.targets.base import Member, Target, TargetError
-from gauntlet.harness.targets.external.examination.survey import NO_SPACE_REMEDY, examine
+from gauntlet.harness.targets.external.examination.examine_cluster import NO_SPACE_REMEDY, examine
 from gauntlet.harness.targets.external.unrecorded_client import Session
 from gauntlet.harness.targets.provision import attach
 

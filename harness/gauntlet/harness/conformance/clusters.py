@@ -44,7 +44,7 @@ from gauntlet.harness.targets import Target
 from gauntlet.harness.targets.authenticated_connection import UnrecordedUser, UserConnection
 from gauntlet.harness.targets.base import MemberDied, TargetError, TargetSpecError, examination_of
 from gauntlet.harness.targets.deadlines import deadlines_of
-from gauntlet.harness.targets.external.examination.survey import harm_of_auth_status
+from gauntlet.harness.targets.external.examination.examine_cluster import harm_of_auth_status
 from gauntlet.harness.targets.external.is_etcd import identified_versions
 from gauntlet.harness.targets.instrumented_etcd.coverage import SAVED_SECONDS, Coverage, collect
 from gauntlet.harness.targets.needs import Needs as ClusterNeeds

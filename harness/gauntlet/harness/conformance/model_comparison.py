@@ -21,7 +21,7 @@ from gauntlet.checkers.model.state import Change, State
 from gauntlet.checkers.traits import BESIDE_THE_KEY, Trait, without_fields
 from gauntlet.harness.conformance.case_client import Talk, Watcher
 from gauntlet.harness.conformance.expect import Mismatch, expect, expect_that, words
-from gauntlet.harness.conformance.range_stream import expect_same_stream
+from gauntlet.harness.conformance.range_stream_comparison import expect_same_stream
 from google.protobuf.message import Message
 
 _RPCS: Final = {pb.RangeRequest: "KV/Range", pb.TxnRequest: "KV/Txn"}

@@ -27,7 +27,7 @@ Layers, each of which imports only those below it:
 - fault: the base class
 - observers: who leads, and who responds
 - declaration, member_roles: what the engine may know of a fault; `leader` and `follower`
-- link_traffic_check, injector_interfaces: whether members used a broken link; what the injector is given
+- link_traffic_check, injector_dependencies: whether members used a broken link; what the injector is given
 """
 
 from gauntlet.checkers.environment.effects import Effect

@@ -22,7 +22,7 @@ from typing import Any, ClassVar, Final
 from gauntlet.checkers.environment.effects import Effect
 from gauntlet.harness.faults.declaration import declares
 from gauntlet.harness.faults.fault import Causes, Fault, FaultContext, Params, Refused, came_into_force
-from gauntlet.harness.faults.shell.connection import plain_word
+from gauntlet.harness.faults.shell.member_machine_shell import plain_word
 from gauntlet.harness.faults.shell.placeholders import (
     NAME,
     fill_command,

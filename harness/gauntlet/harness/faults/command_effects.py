@@ -17,7 +17,7 @@ from collections.abc import Callable, Sequence
 
 from gauntlet.harness.faults.fault import FaultContext, observer_of
 from gauntlet.harness.faults.observers.status_poller import view_of
-from gauntlet.harness.targets.external.examination.member_status import Sighting, StartTimes
+from gauntlet.harness.targets.external.examination.query_member import Sighting, StartTimes
 
 
 class Symptoms:

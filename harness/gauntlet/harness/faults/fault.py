@@ -44,7 +44,7 @@ from gauntlet.harness.targets.links import PEER, Links
 if TYPE_CHECKING:
     from gauntlet.harness.application.connection_faults import Gate
     from gauntlet.harness.application.process import Copy
-    from gauntlet.harness.application.trigger_context import Moments
+    from gauntlet.harness.application.traffic_trigger_state import Moments
     from gauntlet.harness.faults.observers.status_poller import MemberObserver
     from gauntlet.workloads.client import Client
 

@@ -28,7 +28,7 @@ from gauntlet.harness.hunt.reproducer_writer import SCRIPT
 from gauntlet.harness.hunt.symptoms import DAMAGE, FINDINGS, KNOWN, START, Symptom, evidence
 from gauntlet.harness.known_bugs.table import SPOILS_THE_RUN
 from gauntlet.harness.plan import Plan
-from gauntlet.harness.records.program_versions import gauntlet_version
+from gauntlet.harness.records.harness_versions import gauntlet_version
 from gauntlet.harness.records.rundir import RunDirectory, read_lines, write_lines
 from gauntlet.harness.records.schema import members_of
 from gauntlet.harness.report import write_report as write_page

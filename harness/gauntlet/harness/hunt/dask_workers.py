@@ -2,7 +2,7 @@
 
 The files of a run with symptoms are sent back. The scheduler needs Gauntlet. Each worker needs it too, and
 the programs of the target or a way to get them. The user's own modules are sent with each run
-(user_modules.py). A dask worker has threads of its own, so every run there starts a fresh process.
+(send_user_modules.py). A dask worker has threads of its own, so every run there starts a fresh process.
 """
 
 from __future__ import annotations
@@ -24,14 +24,14 @@ from typing import Any, Self
 from zipfile import ZIP_DEFLATED, ZipFile
 
 from gauntlet.harness.errors import HarnessError
-from gauntlet.harness.hunt import user_modules
+from gauntlet.harness.hunt import send_user_modules
 from gauntlet.harness.hunt.attempt import Outcome
 from gauntlet.harness.hunt.workers import LONGEST, Workers, WorkersLost
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.settings.option_declaration import Paths
 from gauntlet.harness.settings.options import OPTIONS, option_of
 from gauntlet.harness.targets.base import PATIENCE
-from gauntlet.harness.tools.python import python_command
+from gauntlet.harness.tools.safe_python_launch import python_command
 from gauntlet.harness.tools.tasks import ended
 from gauntlet.harness.tools.watchdog import scratch
 
@@ -58,7 +58,7 @@ class Machines(Workers):
         super().__init__(size)
         self._address = address
         self._given = size
-        self._pack = cache(user_modules.pack)  # all runs get the same sources
+        self._pack = cache(send_user_modules.pack)  # all runs get the same sources
 
     async def __aenter__(self) -> Self:
         try:
@@ -134,7 +134,7 @@ class Machines(Workers):
             await ended(running)
 
     async def _on_a_worker(self, plan: Plan, place: Path) -> Outcome:
-        modules = self._pack(user_modules.named_modules(plan))
+        modules = self._pack(send_user_modules.named_modules(plan))
         try:
             said, files = await self._client.submit(
                 run_on_worker, plan.to_json(), modules, _named_files(plan), pure=False
@@ -185,8 +185,8 @@ def run_on_worker(
     """Executes a run on a dask worker. Returns the outcome as JSON, and the zipped directory if it has
     symptoms.
 
-    A failed outcome names the worker. `modules` comes from `user_modules.pack`. `files` maps options to the
-    paths that must exist on the worker.
+    A failed outcome names the worker. `modules` comes from `send_user_modules.pack`. `files` maps options to
+    the paths that must exist on the worker.
     """
     worker = f"the dask worker {get_worker().address}"
 
@@ -215,7 +215,9 @@ def run(plan: dict[str, Any], modules: bytes = b"") -> tuple[dict[str, Any], byt
         place, unpacked = Path(parent, "run"), Path(parent, "modules")
         if modules:
             ZipFile(io.BytesIO(modules)).extractall(unpacked)
-        command = python_command("-m", user_modules.__name__, str(unpacked), json.dumps(plan), str(place))
+        command = python_command(
+            "-m", send_user_modules.__name__, str(unpacked), json.dumps(plan), str(place)
+        )
         done = subprocess.run(
             command,
             capture_output=True,

@@ -30,11 +30,11 @@ from gauntlet.harness.errors import HarnessError, counted
 from gauntlet.harness.hunt.application_notes import notes_of
 from gauntlet.harness.hunt.attempt import Outcome, tested_in
 from gauntlet.harness.hunt.bug_report import REPORT
-from gauntlet.harness.hunt.episode_statistics import Table
+from gauntlet.harness.hunt.episode_coverage_feedback import Table
 from gauntlet.harness.hunt.findings import Finding, Findings, counts, hunt_series
-from gauntlet.harness.hunt.patch_reachability import Steering
 from gauntlet.harness.hunt.properties import GUARANTEES
 from gauntlet.harness.hunt.reproducer_writer import MEMBERS
+from gauntlet.harness.hunt.stimuli_reaching_patch import Steering
 from gauntlet.harness.hunt.summary import verdict_clauses
 from gauntlet.harness.hunt.symptoms import GRAVE, Symptom
 from gauntlet.harness.plan import Plan, describe_target, option_of, redacted_values

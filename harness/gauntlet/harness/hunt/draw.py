@@ -30,7 +30,7 @@ from gauntlet.harness.faults.registry import TRAFFIC
 from gauntlet.harness.faults.shell.faults import BY_SHELL
 from gauntlet.harness.plan import DEFAULT, NO_WORKLOAD, SIMULATED, Plan
 from gauntlet.harness.settings.etcd_settings_parser import PlannedSettings, parse_flags
-from gauntlet.harness.settings.instrumentation import drawn_delays
+from gauntlet.harness.settings.instrumented_etcd_environment import drawn_delays
 from gauntlet.harness.settings.options import Options
 from gauntlet.harness.settings.store_profile import read_profile
 from gauntlet.harness.settings.target_spec import TargetSpec

@@ -21,9 +21,9 @@ from random import Random
 from typing import Final
 
 from gauntlet.harness.faults.planning.episode import FAIL, is_file_site
-from gauntlet.harness.hunt.episode_statistics import Table
+from gauntlet.harness.hunt.episode_coverage_feedback import Table
 from gauntlet.harness.hunt.site_names import object_of, package_of
-from gauntlet.harness.hunt.site_reachability import Place, Routes, affordable
+from gauntlet.harness.hunt.stimuli_reaching_sites import Place, Routes, affordable
 
 STIMULUS: Final = "stimulus"  # the kind of all actions that are not listed by their name
 KINDS: Final = {"kill": 1.0, "power": 1.0, "restart": 0.2, FAIL: 1.0, "pause": 0.4, STIMULUS: 1.6}

@@ -5,8 +5,8 @@ may hold it at a *site* (a place in that code), and *audits* read its state to l
 
 Rules:
 1. A stimulus is *relevant* by its share of the sites near the patch, by how much more often runs reach the
-   patch with it than without, and a little by its name (patch_reachability.py). So a changed function needs
-   no site of its own.
+   patch with it than without, and a little by its name (stimuli_reaching_patch.py). So a changed function
+   needs no site of its own.
 2. Each distance from the patch has a fixed share of the weight, however many sites it has. The sites of a
    changed function show when it runs. Those of its file show which stimuli make the state that it works on.
 3. An episode puts a trap near the patch, or anywhere on the path of a relevant stimulus, or runs one such
@@ -24,8 +24,8 @@ from typing import Final, TypeVar
 from gauntlet.harness.faults.kinds.snapshot_recovery import SnapshotRecovery
 from gauntlet.harness.faults.planning.episode import FOLLOWER, LEADER, Episode
 from gauntlet.harness.hunt.episode_choice import Aim
-from gauntlet.harness.hunt.patch_reachability import Steering
-from gauntlet.harness.hunt.site_reachability import Place, affordable
+from gauntlet.harness.hunt.stimuli_reaching_patch import Steering
+from gauntlet.harness.hunt.stimuli_reaching_sites import Place, affordable
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.targets.instrumented_etcd.changed_code import Distance
 

@@ -12,7 +12,7 @@ from gauntlet.checkers.registry import CHECKERS
 from gauntlet.checkers.verdict import CheckResult
 from gauntlet.harness.analysis.cluster_checks import MEMBER_CHECKS
 from gauntlet.harness.errors import counted
-from gauntlet.harness.records.properties import PropertyResult, State
+from gauntlet.harness.records.property_results import PropertyResult, State
 
 IN_PART: Final = "held in part"
 _GRAVEST_FIRST: Final = (

@@ -22,7 +22,7 @@ from gauntlet.harness.hunt.shrink_requests import INFO, Bench, Sent, Shown, fewe
 from gauntlet.harness.hunt.symptoms import FINDINGS
 from gauntlet.harness.records.rundir import RunDirectory, write_lines
 from gauntlet.harness.targets import TargetError
-from gauntlet.harness.tools.python import python_command
+from gauntlet.harness.tools.safe_python_launch import python_command
 from gauntlet.harness.tools.spawn import spawn, tail
 from google.protobuf import text_format
 from google.protobuf.descriptor import FieldDescriptor

@@ -31,12 +31,12 @@ from gauntlet.harness.hunt.draw import (
     with_outages,
 )
 from gauntlet.harness.hunt.episode_choice import Aim
-from gauntlet.harness.hunt.episode_statistics import Table
+from gauntlet.harness.hunt.episode_coverage_feedback import Table
 from gauntlet.harness.hunt.findings import counts
 from gauntlet.harness.hunt.patch_episodes import SteeredAim
-from gauntlet.harness.hunt.patch_reachability import Steering
 from gauntlet.harness.hunt.search import Search, every
 from gauntlet.harness.hunt.simulate import warm_up
+from gauntlet.harness.hunt.stimuli_reaching_patch import Steering
 from gauntlet.harness.hunt.upgrades import has_an_upgrade, release_to_begin_on, with_an_upgrade
 from gauntlet.harness.hunt.workers import Workers, WorkersLost
 from gauntlet.harness.hunt.write_budget import Budget

@@ -15,7 +15,7 @@ from typing import Any, Final, NamedTuple
 
 from gauntlet.checkers.verdict import Explanation
 from gauntlet.harness.analysis.member_logs import NAME as LOGS
-from gauntlet.harness.known_bugs.process_lifetimes import Lives
+from gauntlet.harness.known_bugs.logged_process_activity import Lives
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.records.rundir import RunDirectory
 from gauntlet.harness.records.schema import FaultRecord, faults_of, sharp_phases_of

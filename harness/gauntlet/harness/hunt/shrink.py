@@ -24,7 +24,7 @@ from gauntlet.harness.faults.planning.episode import Episode
 from gauntlet.harness.hunt.attempt import Outcome
 from gauntlet.harness.hunt.symptoms import Symptom
 from gauntlet.harness.plan import Plan
-from gauntlet.harness.settings.instrumentation import NONE
+from gauntlet.harness.settings.instrumented_etcd_environment import NONE
 from gauntlet.harness.settings.target_spec import TargetSpec
 
 MOST_TRIES: Final = 60  # runs to make one finding small

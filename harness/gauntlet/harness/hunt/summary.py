@@ -12,7 +12,7 @@ from gauntlet.harness.errors import counted
 from gauntlet.harness.hunt.findings import Finding, Findings
 from gauntlet.harness.hunt.properties import IN_PART
 from gauntlet.harness.known_bugs.table import BY_REFERENCE
-from gauntlet.harness.records.properties import State
+from gauntlet.harness.records.property_results import State
 
 
 def verdict_clauses(findings: Findings) -> list[str]:

@@ -11,11 +11,11 @@ from gauntlet.harness.faults import parse_faults
 from gauntlet.harness.faults.fault import Fault
 from gauntlet.harness.faults.kinds.process import Downgrade, Upgrade
 from gauntlet.harness.faults.kinds.snapshot_recovery import SnapshotRecovery
-from gauntlet.harness.faults.planning.upgrade_faults import suits_an_upgrade
+from gauntlet.harness.faults.planning.allowed_during_upgrade import suits_an_upgrade
 from gauntlet.harness.hunt.draw import CARDS, drawn
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.settings.target_spec import TargetSpec
-from gauntlet.harness.targets.local.upgrade_path import is_upgradable, previous_release
+from gauntlet.harness.targets.local.previous_release import is_upgradable, previous_release
 from gauntlet.harness.tools.cache import ToolError
 from gauntlet.workloads.registry import find
 

@@ -8,7 +8,7 @@ from typing import Any, NamedTuple
 
 from gauntlet.checkers.guarantees import Finding
 from gauntlet.checkers.run import Run
-from gauntlet.harness.known_bugs.process_lifetimes import Lives
+from gauntlet.harness.known_bugs.logged_process_activity import Lives
 from gauntlet.harness.settings.target_spec import Version, release_order
 from porcupine.history import Operation
 

@@ -15,8 +15,8 @@ from gauntlet.checkers.run import Run
 from gauntlet.checkers.verdict import Explanation
 from gauntlet.harness.known_bugs.entry import KnownBug, Occasion
 from gauntlet.harness.known_bugs.likely_cause import fitting_bugs, kind_of
+from gauntlet.harness.known_bugs.logged_process_activity import Lives
 from gauntlet.harness.known_bugs.matching import affecting
-from gauntlet.harness.known_bugs.process_lifetimes import Lives
 from porcupine.history import Operation
 
 

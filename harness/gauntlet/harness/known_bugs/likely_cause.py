@@ -17,9 +17,9 @@ from gauntlet.checkers.explain.damage import Harm
 from gauntlet.checkers.explain.diagnosis import Diagnosis
 from gauntlet.checkers.explain.last_fault import restarts_of
 from gauntlet.checkers.run import Run
-from gauntlet.harness.known_bugs import triggers
+from gauntlet.harness.known_bugs import triggers_in_history
+from gauntlet.harness.known_bugs.logged_process_activity import Life
 from gauntlet.harness.known_bugs.preconditions import UNSAVED
-from gauntlet.harness.known_bugs.process_lifetimes import Life
 
 
 class _Damaged(NamedTuple):
@@ -52,7 +52,7 @@ def _replayed_after_a_defragmentation(member: _Damaged) -> bool:
         return False
     return any(
         request.call_time_ns <= restart <= (request.return_time_ns or request.call_time_ns) + UNSAVED
-        for request in triggers.matching(member.run, triggers.defragmentation)
+        for request in triggers_in_history.matching(member.run, triggers_in_history.defragmentation)
         if request.tags.get("member") == member.diagnosis.member
         for restart in member.restarts()
     )

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable, Sequence
 from gauntlet.checkers.guarantees import Finding, Known
 from gauntlet.checkers.run import Run
 from gauntlet.harness.known_bugs.entry import KnownBug, Occasion
-from gauntlet.harness.known_bugs.process_lifetimes import Lives
+from gauntlet.harness.known_bugs.logged_process_activity import Lives
 from gauntlet.harness.known_bugs.table import KNOWN_BUGS
 from gauntlet.harness.plan import Plan
 from google.protobuf.message import Message

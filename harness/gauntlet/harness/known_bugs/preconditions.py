@@ -18,9 +18,9 @@ from gauntlet.checkers.guarantees import Finding
 from gauntlet.checkers.lock.records import Lock
 from gauntlet.checkers.run import Failure, Run, error_of, once
 from gauntlet.checkers.timeline.members import UPDATE, members_of
-from gauntlet.harness.known_bugs import triggers
+from gauntlet.harness.known_bugs import triggers_in_history
 from gauntlet.harness.known_bugs.entry import Occasion, Precondition
-from gauntlet.harness.known_bugs.process_lifetimes import Life
+from gauntlet.harness.known_bugs.logged_process_activity import Life
 from porcupine.history import Operation
 
 LAG: Final = 2 * SECOND  # by which a leader that serves may be behind in applying entries
@@ -108,34 +108,35 @@ def _operations_by_id(run: Run) -> dict[int, Operation]:
 # ---- requests ----
 
 
-def names(kind: triggers.Kind) -> Precondition:
+def names(kind: triggers_in_history.Kind) -> Precondition:
     """Returns a precondition that holds if any of the finding's own operations is of the given kind."""
     return lambda occasion: any(map(kind, occasion.operations))
 
 
-def ends_with(kind: triggers.Kind) -> Precondition:
+def ends_with(kind: triggers_in_history.Kind) -> Precondition:
     """Returns a precondition that holds if the finding's last operation, whose response is wrong, is of this
     kind.
     """
     return lambda occasion: any(map(kind, occasion.operations[-1:]))
 
 
-def after(kind: triggers.Kind) -> Precondition:
+def after(kind: triggers_in_history.Kind) -> Precondition:
     """Returns a precondition that holds if a request of this kind was sent to any member before the
     finding.
     """
     return lambda occasion: any(
-        first.call_time_ns <= _until(occasion) for first in triggers.matching(occasion.run, kind)[:1]
+        first.call_time_ns <= _until(occasion)
+        for first in triggers_in_history.matching(occasion.run, kind)[:1]
     )
 
 
-def sent_to_the_member(kind: triggers.Kind) -> Precondition:
+def sent_to_the_member(kind: triggers_in_history.Kind) -> Precondition:
     """Returns a precondition for a crash, which holds if the crashed member itself got a request of this
     kind.
     """
     return lambda occasion: any(
         _may_be_at(occasion.run, operation.tags.get("member"), _member(occasion))
-        for operation in triggers.matching(occasion.run, kind)
+        for operation in triggers_in_history.matching(occasion.run, kind)
     )
 
 
@@ -144,7 +145,7 @@ def _may_be_at(run: Run, one: object, other: object) -> bool:
     return one == other or ANY in (one, other) or not run.knows_members
 
 
-def changed_a_key_twice(kind: triggers.Kind) -> Precondition:
+def changed_a_key_twice(kind: triggers_in_history.Kind) -> Precondition:
     """Returns a precondition that holds if the finding is about a txn of this kind, or about events of a key
     that such a txn has put. For a crash, it is enough that such a txn was sent.
     """
@@ -155,7 +156,7 @@ def changed_a_key_twice(kind: triggers.Kind) -> Precondition:
         keys = {c.data(record["event"]["key"]) for record in occasion.finding.records if "event" in record}
         return any(
             not keys or any(put.key in keys for put in puts(txn.call))
-            for txn in triggers.matching(occasion.run, kind)
+            for txn in triggers_in_history.matching(occasion.run, kind)
         )
 
     return holds
@@ -176,18 +177,20 @@ def applied_without_its_caller(occasion: Occasion) -> bool:
     return gave_up or may_lag(occasion)
 
 
-def compacted_after(kind: triggers.Kind) -> Precondition:
+def compacted_after(kind: triggers_in_history.Kind) -> Precondition:
     """Returns a precondition that holds if a request of this kind was sent and a compaction may have
     followed.
     """
 
     def holds(occasion: Occasion) -> bool:
         run, until = occasion.run, _until(occasion)
-        since = min((request.call_time_ns for request in triggers.matching(run, kind)), default=NEVER)
+        since = min(
+            (request.call_time_ns for request in triggers_in_history.matching(run, kind)), default=NEVER
+        )
         follows = any(
             compaction.call_time_ns <= until
             and (not compaction.is_ok or since <= (compaction.return_time_ns or NEVER))
-            for compaction in triggers.matching(run, triggers.compaction)
+            for compaction in triggers_in_history.matching(run, triggers_in_history.compaction)
         )
         return since < until and (follows or run.others_compact)
 
@@ -206,9 +209,9 @@ def _is_single(run: Run) -> bool:
 
 
 def _members_changed(run: Run) -> bool:
-    by_request = triggers.matching(run, triggers.member_addition) or triggers.matching(
-        run, triggers.member_removal
-    )
+    by_request = triggers_in_history.matching(
+        run, triggers_in_history.member_addition
+    ) or triggers_in_history.matching(run, triggers_in_history.member_removal)
     return bool(by_request) or any(environment(run).of({Effect.MEMBERSHIP}))
 
 
@@ -224,7 +227,11 @@ def single_member(occasion: Occasion) -> bool:
 @once
 def _began_alone(run: Run) -> bool:
     joined = min(
-        (added.call_time_ns for added in triggers.matching(run, triggers.member_addition)), default=NEVER
+        (
+            added.call_time_ns
+            for added in triggers_in_history.matching(run, triggers_in_history.member_addition)
+        ),
+        default=NEVER,
     )
     return len({header.member for header in run.headers if header.back < joined}) == 1
 
@@ -244,8 +251,11 @@ def restarted(occasion: Occasion) -> bool:
 def updated_a_removed_member(occasion: Occasion) -> bool:
     run = occasion.run
     updated, removed = (
-        {triggers.request_of(operation).get("ID") for operation in triggers.matching(run, kind)}
-        for kind in (triggers.member_update, triggers.member_removal)
+        {
+            triggers_in_history.request_of(operation).get("ID")
+            for operation in triggers_in_history.matching(run, kind)
+        }
+        for kind in (triggers_in_history.member_update, triggers_in_history.member_removal)
     )
     removed_by_a_fault = any(environment(run).of({Effect.MEMBERSHIP}))
     return run.continued or bool(updated if removed_by_a_fault else updated & removed)
@@ -261,8 +271,8 @@ def promoted_before_the_leader_knew(occasion: Occasion) -> bool:
         added.call_time_ns <= (promotion.return_time_ns or NEVER)
         and promotion.call_time_ns < delays.after(added.return_time_ns or NEVER, LAG)
         for promotion in occasion.operations
-        for added in triggers.matching(run, triggers.member_addition)
-        if _may_have_added(added, triggers.request_of(promotion).get("ID"))
+        for added in triggers_in_history.matching(run, triggers_in_history.member_addition)
+        if _may_have_added(added, triggers_in_history.request_of(promotion).get("ID"))
     )
 
 
@@ -352,7 +362,7 @@ def rebuilt_its_index(occasion: Occasion) -> bool:
     run = occasion.run
     compactions = (
         operation.call_time_ns
-        for operation in triggers.matching(run, triggers.compaction)
+        for operation in triggers_in_history.matching(run, triggers_in_history.compaction)
         if isinstance(operation.call, c.Compact) and operation.call.revision == occasion.finding.revision
     )
     since = 0 if run.others_compact else min(compactions, default=0)
@@ -375,7 +385,7 @@ def defragmented_beside_a_snapshot(occasion: Occasion) -> bool:
     """Returns whether the same member both got a defragmentation request and received a Raft snapshot."""
     members = {
         str(operation.tags.get("member"))
-        for operation in triggers.matching(occasion.run, triggers.defragmentation)
+        for operation in triggers_in_history.matching(occasion.run, triggers_in_history.defragmentation)
     }
     if occasion.finding.has(Code.CRASH_IN_LOG):
         members &= {_member(occasion)}
@@ -394,7 +404,7 @@ def crashed_in_a_defragmentation(occasion: Occasion) -> bool:
         around.restarts(str(request.tags.get("member"))).touches(
             request.call_time_ns, (request.return_time_ns or request.call_time_ns) + UNSAVED
         )
-        for request in triggers.matching(occasion.run, triggers.defragmentation)
+        for request in triggers_in_history.matching(occasion.run, triggers_in_history.defragmentation)
     )
 
 
@@ -425,7 +435,7 @@ def read_during_a_pause(occasion: Occasion) -> bool:
     Always False for a cluster of one member.
     """
     read = _last_operation(occasion)
-    if read is None or triggers.change(read) or _is_single(occasion.run):
+    if read is None or triggers_in_history.change(read) or _is_single(occasion.run):
         return False
     around, since, until = environment(occasion.run), read.call_time_ns - LAG, read.return_time_ns or NEVER
     stood_still = (*around.of({Effect.PAUSE, Effect.STALL}), *around.stalls)
@@ -457,7 +467,7 @@ def was_watched(occasion: Occasion) -> bool:
     """Returns whether the finding's member had watchers: a client's, or its own for locks and elections."""
     run, member = occasion.run, _member(occasion)
     by_clients = any(_may_be_at(run, watcher.member, member) for watcher in run.watches)
-    return by_clients or sent_to_the_member(triggers.inner_watch)(occasion)
+    return by_clients or sent_to_the_member(triggers_in_history.inner_watch)(occasion)
 
 
 def progress_was_requested(occasion: Occasion) -> bool:
@@ -495,7 +505,7 @@ def compacted_past_the_event(occasion: Occasion) -> bool:
         isinstance(operation.call, c.Compact)
         and operation.call.revision > needed
         and operation.call_time_ns <= _until(occasion)
-        for operation in triggers.matching(run, triggers.compaction)
+        for operation in triggers_in_history.matching(run, triggers_in_history.compaction)
     )
 
 
@@ -532,7 +542,7 @@ def _after_a_loss(finding: Finding, losses: Sequence[tuple[str, int]]) -> bool:
 def of_a_hash(occasion: Occasion) -> bool:
     """Returns whether the finding, a revision that went back, is about the response to a `Hash` request."""
     last = _last_operation(occasion)
-    return last is not None and triggers.hash_of_the_database(last)
+    return last is not None and triggers_in_history.hash_of_the_database(last)
 
 
 # ---- locks and elections ----
@@ -560,7 +570,10 @@ def _has_a_rival(run: Run, waiter: Operation, name: bytes) -> bool:
     def contends(other: Operation) -> bool:
         if isinstance(other.call, c.Put | c.Txn):
             return any(put.key.startswith(name + b"/") for put in puts(other.call))
-        return triggers.inner_watch(other) and c.data(triggers.request_of(other).get("name", "")) == name
+        return (
+            triggers_in_history.inner_watch(other)
+            and c.data(triggers_in_history.request_of(other).get("name", "")) == name
+        )
 
     earlier = takewhile(lambda other: other.call_time_ns < (waiter.return_time_ns or NEVER), run.history)
     return any(other.id != waiter.id and contends(other) for other in earlier)
@@ -580,7 +593,7 @@ def another_caller_came_first(occasion: Occasion) -> bool:
         other.id != refused.id
         and other.call_time_ns < (refused.return_time_ns or NEVER)
         and _may_be_at(occasion.run, other.tags.get("member"), refused.tags.get("member"))
-        for other in triggers.matching(occasion.run, triggers.inner_watch)
+        for other in triggers_in_history.matching(occasion.run, triggers_in_history.inner_watch)
     )
 
 

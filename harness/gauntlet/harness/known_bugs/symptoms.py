@@ -12,7 +12,7 @@ from gauntlet.checkers.guarantees import Finding
 from gauntlet.checkers.lock.records import Lock
 from gauntlet.checkers.run import Fields, error_of
 from gauntlet.checkers.txn.anomalies import NO_ORDER, STRICT_SERIALIZABLE, WRONG_REVISION, forbidden
-from gauntlet.harness.known_bugs import triggers
+from gauntlet.harness.known_bugs import triggers_in_history
 from gauntlet.harness.known_bugs.entry import Shows
 from gauntlet.workloads.client import OLD_TOKEN
 from porcupine.history import Operation
@@ -190,5 +190,5 @@ def promotion_hangs(finding: Finding, operations: Sequence[Operation]) -> bool:
     failed.
     """
     if finding.has(Code.NEVER_ANSWERED):
-        return any(map(triggers.promotion, operations))
+        return any(map(triggers_in_history.promotion, operations))
     return _is_failed_trial(finding, "Cluster/MemberPromote request")

@@ -13,7 +13,13 @@ from typing import Final
 from gauntlet.checkers.codes import Code
 from gauntlet.checkers.environment.effects import Effect
 from gauntlet.checkers.etcd import calls as c
-from gauntlet.harness.known_bugs import lagging_leader, preconditions, requests_to_avoid, symptoms, triggers
+from gauntlet.harness.known_bugs import (
+    lagging_leader,
+    preconditions,
+    requests_to_avoid,
+    symptoms,
+    triggers_in_history,
+)
 from gauntlet.harness.known_bugs.disk_bug_names import DAMAGED_LENGTH_BUG, LOST_RENAME_BUG
 from gauntlet.harness.known_bugs.entry import KnownBug as KnownBug
 from gauntlet.harness.known_bugs.harmless_bugs import ODDITIES
@@ -90,7 +96,7 @@ KNOWN_BUGS: Final = (
         "any user can list a lease's keys",
         "3.4-3.4.26 3.5-3.5.9",
         symptoms.codes(Code.LEASE_KEYS_DISCLOSED, Code.NEW_LEASE_KEY_DISCLOSED),
-        preconditions.names(triggers.listing_keys_of_a_lease),
+        preconditions.names(triggers_in_history.listing_keys_of_a_lease),
     ),
     KnownBug(
         "keys of a lease",
@@ -104,7 +110,7 @@ KNOWN_BUGS: Final = (
         "MemberUpdate turns a learner into a voter",
         "3.4-3.5.31 3.6-3.6.12 3.7-3.7.0-beta.0",
         symptoms.codes(Code.LEARNER_BECAME_VOTER_BY_ITSELF),
-        preconditions.names(triggers.member_update),
+        preconditions.names(triggers_in_history.member_update),
     ),
     KnownBug(
         "etcd#15096",
@@ -118,7 +124,7 @@ KNOWN_BUGS: Final = (
         "the JSON gateway does not offer HashKV",
         "3.4-3.5.10",
         symptoms.codes(Code.NOT_OFFERED_BY_GATEWAY),
-        preconditions.names(triggers.hash_of_keys),
+        preconditions.names(triggers_in_history.hash_of_keys),
         cases=("gateway.maintenance_hash",),
     ),
     KnownBug(
@@ -133,7 +139,9 @@ KNOWN_BUGS: Final = (
         "with authentication on, only the leader can promote a learner",
         "3.4-3.5.28 3.6-3.6.6 3.7-3.7.0-beta.0",
         symptoms.promotion_hangs,
-        preconditions.all_of(preconditions.at_a_follower, preconditions.after(triggers.with_authentication)),
+        preconditions.all_of(
+            preconditions.at_a_follower, preconditions.after(triggers_in_history.with_authentication)
+        ),
     ),
     KnownBug(
         "etcd#18089",
@@ -154,7 +162,7 @@ KNOWN_BUGS: Final = (
         "a permission on an empty range is accepted",
         "3.4-3.4.25 3.5-3.5.8",
         symptoms.codes(Code.PERMISSION_FOR_NO_KEY),
-        preconditions.names(triggers.grant_of_a_permission),
+        preconditions.names(triggers_in_history.grant_of_a_permission),
         cases=("auth.refuses_a_permission_over_an_empty_range",),
     ),
     KnownBug(
@@ -275,21 +283,21 @@ KNOWN_BUGS: Final = (
         "cancelling a read-only txn crashes the member",
         "3.5-3.5.5",
         symptoms.log(r"unexpected error during txn.*doSerialize"),
-        preconditions.sent_to_the_member(triggers.unfinished_read_only_txn),
+        preconditions.sent_to_the_member(triggers_in_history.unfinished_read_only_txn),
     ),
     KnownBug(
         "etcd#14891",
         "logging a cancelled read-only txn as slow crashes the member",
         "3.4-3.4.23 3.5.5-3.5.7",
         symptoms.log(r"nil pointer.*warnOfExpensiveReadOnlyTxnRequest"),
-        preconditions.sent_to_the_member(triggers.unfinished_read_only_txn),
+        preconditions.sent_to_the_member(triggers_in_history.unfinished_read_only_txn),
     ),
     KnownBug(
         "etcd#22376",
         "compacting at a txn that puts a key after an open-ended delete loses the value",
         "3.5.16-",
         symptoms.log(r"range failed to find revision pair"),
-        preconditions.compacted_after(triggers.put_into_an_open_delete),
+        preconditions.compacted_after(triggers_in_history.put_into_an_open_delete),
         asks=requests_to_avoid.changes_a_key_twice,
     ),
     KnownBug(
@@ -297,7 +305,7 @@ KNOWN_BUGS: Final = (
         "nested transactions can put and delete the same key",
         "3.4-",
         symptoms.codes(*CHANGED_TWICE),
-        preconditions.changed_a_key_twice(triggers.delete_in_a_later_txn),
+        preconditions.changed_a_key_twice(triggers_in_history.delete_in_a_later_txn),
         asks=requests_to_avoid.changes_a_key_twice,
         cases=("txn.refuses_to_delete_what_an_earlier_nested_txn_puts",),
     ),
@@ -309,7 +317,7 @@ KNOWN_BUGS: Final = (
             symptoms.codes(*CHANGED_TWICE),
             symptoms.log(r"txn\.(put|txn|Txn|executeTxn)\b|applyTxn|during txn with writes"),
         ),
-        preconditions.changed_a_key_twice(triggers.put_into_an_open_delete),
+        preconditions.changed_a_key_twice(triggers_in_history.put_into_an_open_delete),
         asks=requests_to_avoid.changes_a_key_twice,
         cases=("txn.refuses_to_put_what_is_deleted_from_a_key_on",),
     ),
@@ -319,7 +327,8 @@ KNOWN_BUGS: Final = (
         "3.4-3.7.0-rc.0",
         symptoms.refused_txn_applied("etcdserver: permission denied"),
         preconditions.all_of(
-            preconditions.names(triggers.txn_with_a_range), preconditions.applied_without_its_caller
+            preconditions.names(triggers_in_history.txn_with_a_range),
+            preconditions.applied_without_its_caller,
         ),
         asks=requests_to_avoid.writes_and_reads,
         of_users=True,
@@ -331,7 +340,8 @@ KNOWN_BUGS: Final = (
         "3.4-3.7.0-rc.0",
         symptoms.refused_txn_applied(c.COMPACTED.message, c.FUTURE_REVISION.message),
         preconditions.all_of(
-            preconditions.names(triggers.txn_with_a_range), preconditions.applied_without_its_caller
+            preconditions.names(triggers_in_history.txn_with_a_range),
+            preconditions.applied_without_its_caller,
         ),
         asks=requests_to_avoid.writes_and_reads_the_past,
         spoils=True,
@@ -341,7 +351,9 @@ KNOWN_BUGS: Final = (
         "a txn without operations reads stale state",
         "3.4-",
         symptoms.codes(Code.STALE_RESPONSE),
-        preconditions.all_of(preconditions.ends_with(triggers.txn_without_operations), preconditions.may_lag),
+        preconditions.all_of(
+            preconditions.ends_with(triggers_in_history.txn_without_operations), preconditions.may_lag
+        ),
     ),
     KnownBug(
         "etcd#21966",
@@ -356,7 +368,8 @@ KNOWN_BUGS: Final = (
         "3.5-",
         symptoms.log(r"nil pointer.*UnsafeRange < (schema\.unsafeGet|auth\.get)(User|Role)"),
         preconditions.all_of(
-            preconditions.after(triggers.with_authentication), preconditions.crashed_after_a_snapshot
+            preconditions.after(triggers_in_history.with_authentication),
+            preconditions.crashed_after_a_snapshot,
         ),
     ),
     KnownBug(
@@ -385,7 +398,7 @@ KNOWN_BUGS: Final = (
         "MemberUpdate with empty or invalid peer URLs crashes members",
         "3.4-",
         symptoms.log(r"MemberUpdate|UpdatePeer|newURLs|failed to .*URL"),
-        preconditions.after(triggers.invalid_peer_urls),
+        preconditions.after(triggers_in_history.invalid_peer_urls),
         asks=requests_to_avoid.takes_urls_away,
     ),
     KnownBug(
@@ -393,7 +406,7 @@ KNOWN_BUGS: Final = (
         "a user or role name above 32,768 bytes crashes every member",
         "3.4-",
         symptoms.log(r"key too large"),
-        preconditions.after(triggers.name_too_long),
+        preconditions.after(triggers_in_history.name_too_long),
         asks=requests_to_avoid.names_too_long,
     ),
     KnownBug(
@@ -401,7 +414,7 @@ KNOWN_BUGS: Final = (
         "an unknown Alarm action crashes the member",
         "3.4-",
         symptoms.log(r"maintenanceServer\)\.Alarm|nil pointer.*AlarmResponse\)\.Size"),
-        preconditions.sent_to_the_member(triggers.unknown_alarm_action),
+        preconditions.sent_to_the_member(triggers_in_history.unknown_alarm_action),
         asks=requests_to_avoid.unknown_alarm_action,
     ),
     KnownBug(
@@ -409,7 +422,7 @@ KNOWN_BUGS: Final = (
         "activating an unknown alarm type crashes every member",
         "3.4-3.6.0-rc.0",
         symptoms.log(r"unimplemented alarm activation"),
-        preconditions.after(triggers.unknown_alarm),
+        preconditions.after(triggers_in_history.unknown_alarm),
         asks=requests_to_avoid.unknown_alarm,
     ),
     KnownBug(
@@ -417,7 +430,7 @@ KNOWN_BUGS: Final = (
         "raising the alarm NONE for member 0 crashes every member",
         "3.4-3.5.0-rc.1",
         symptoms.log(r"key required"),
-        preconditions.after(triggers.alarm_none),
+        preconditions.after(triggers_in_history.alarm_none),
         asks=requests_to_avoid.raises_no_alarm,
     ),
     KnownBug(
@@ -425,7 +438,7 @@ KNOWN_BUGS: Final = (
         "an unknown type of alarm or permission in the log crashes members during a downgrade",
         "3.6-",
         symptoms.log(r"could not visit EnumNumber"),
-        preconditions.after(triggers.unknown_type_in_the_log),
+        preconditions.after(triggers_in_history.unknown_type_in_the_log),
         asks=requests_to_avoid.unknown_type_in_the_log,
     ),
     KnownBug(
@@ -491,7 +504,7 @@ KNOWN_BUGS: Final = (
         "granting a role no permission at all crashes the member",
         "3.4-3.4.25 3.5-3.5.0-rc.1",
         symptoms.log(r"nil pointer.*authStore\)\.RoleGrantPermission"),
-        preconditions.after(triggers.missing_permission),
+        preconditions.after(triggers_in_history.missing_permission),
         asks=lambda rpc, request: rpc == "Auth/RoleGrantPermission" and not request.HasField("perm"),
         cases=("auth.refuses_a_missing_permission",),
     ),
@@ -583,7 +596,7 @@ KNOWN_BUGS: Final = (
             r"failed to recover v\w backend from snapshot|ConsistentIndex .* must be >= last snapshot"
         ),
         preconditions.all_of(
-            preconditions.after(triggers.read_of_alarms_or_auth_status), preconditions.restarted
+            preconditions.after(triggers_in_history.read_of_alarms_or_auth_status), preconditions.restarted
         ),
         counts=True,
     ),
@@ -592,7 +605,9 @@ KNOWN_BUGS: Final = (
         "a member keeps its old permissions after it installs a snapshot",
         "3.4.20-3.4.22 3.5.5-3.5.6",
         symptoms.codes(Code.FALSE_PERMISSION_DENIED, Code.SERVED_WITHOUT_PERMISSION, *DIVERGED),
-        preconditions.all_of(preconditions.after(triggers.with_authentication), preconditions.got_a_snapshot),
+        preconditions.all_of(
+            preconditions.after(triggers_in_history.with_authentication), preconditions.got_a_snapshot
+        ),
         counts=True,
     ),
     KnownBug(
@@ -657,7 +672,8 @@ KNOWN_BUGS: Final = (
         "3.4-3.5.36",
         symptoms.codes(Code.SERVED_WITHOUT_PERMISSION, Code.SERVED_WITHOUT_LOGIN),
         preconditions.all_of(
-            preconditions.ends_with(triggers.change), preconditions.after(triggers.raising_no_space)
+            preconditions.ends_with(triggers_in_history.change),
+            preconditions.after(triggers_in_history.raising_no_space),
         ),
         counts=True,
     ),

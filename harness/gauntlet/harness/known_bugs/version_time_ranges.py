@@ -15,7 +15,7 @@ from typing import Protocol
 from gauntlet.checkers.codes import Code
 from gauntlet.checkers.environment.effects import NEVER
 from gauntlet.harness.known_bugs.entry import KnownBug, Occasion
-from gauntlet.harness.known_bugs.process_lifetimes import Life
+from gauntlet.harness.known_bugs.logged_process_activity import Life
 from gauntlet.harness.settings.target_spec import Version, release_order
 from porcupine.history import Operation
 

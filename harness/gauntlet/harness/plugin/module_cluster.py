@@ -8,7 +8,7 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from gauntlet.harness.plugin.attempt import Attempt, folder_of, settings_of
+from gauntlet.harness.plugin.per_test_state import Attempt, folder_of, settings_of
 from gauntlet.harness.plugin.seeds_and_rerun import Seeds
 from gauntlet.harness.settings.pytest_layers import for_test
 from gauntlet.harness.settings.resolve import Resolved

@@ -26,7 +26,7 @@ from gauntlet.harness.report.chart_data import (
 from gauntlet.harness.report.explanations import about
 from gauntlet.harness.report.page_frame import Kind, document, fill
 from gauntlet.harness.report.page_sentences import clock, lead
-from gauntlet.harness.report.timeline import named, timeline
+from gauntlet.harness.report.violation_timeline import named, timeline
 from gauntlet.harness.text.target_names import for_people
 
 MOST_SPANS = 2_000

@@ -22,7 +22,7 @@ from gauntlet.harness.records.rundir import RunDirectory, RunDirectoryError, wri
 from gauntlet.harness.report.html_elements import chip, text
 from gauntlet.harness.report.page_frame import document, fill
 from gauntlet.harness.report.page_sentences import clock
-from gauntlet.harness.report.trends import Point, trends
+from gauntlet.harness.report.performance_trend_charts import Point, trends
 from gauntlet.harness.text.target_names import for_people
 
 MOST_ROWS: Final = 2_000

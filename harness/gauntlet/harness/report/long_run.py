@@ -8,8 +8,8 @@ from gauntlet.harness.report.chart_data import Log, RunFiles
 from gauntlet.harness.report.html_elements import chip, table, text
 from gauntlet.harness.report.index import link
 from gauntlet.harness.report.page_sentences import clock, lead, summary
+from gauntlet.harness.report.performance_trend_charts import Point, trends
 from gauntlet.harness.report.tables import by_guarantee, in_detail
-from gauntlet.harness.report.trends import Point, trends
 from gauntlet.harness.report.verdict_banner import summary_facts
 
 _HEADS = ("Epoch", "Verdict", "Started", "Note", "Operations", "Faults", "Throughput", "p99", "Unavailable")

@@ -9,7 +9,7 @@ from collections.abc import Iterator, Mapping
 from gauntlet.checkers.properties import Property
 from gauntlet.harness.analysis.properties import in_the_history, properties_of
 from gauntlet.harness.errors import printable
-from gauntlet.harness.records.properties import MetBug, PropertyResult, State
+from gauntlet.harness.records.property_results import MetBug, PropertyResult, State
 from gauntlet.harness.records.schema import Results
 from porcupine.search import Verdict
 

@@ -17,7 +17,7 @@ from gauntlet.harness.faults.kinds.permanent_membership_changes import (
     PromoteMember,
     RemoveMember,
 )
-from gauntlet.harness.faults.kinds.stop_member import KillMember, StopMember
+from gauntlet.harness.faults.kinds.scenario_stop_member import KillMember, StopMember
 from gauntlet.harness.records.pytest_attempts import Step
 from gauntlet.harness.records.schema import FaultRecord, ScenarioRecord
 from gauntlet.harness.report.chart_data import RunFiles

@@ -26,11 +26,11 @@ from gauntlet.harness.faults.command import Command
 from gauntlet.harness.faults.declaration import NO_LINKS
 from gauntlet.harness.faults.kinds.machine import NO_DATA
 from gauntlet.harness.plan import NO_WORKLOAD, load_of, tested_of
-from gauntlet.harness.records.properties import State, unrequired_violations
+from gauntlet.harness.records.property_results import State, unrequired_violations
 from gauntlet.harness.records.rundir import INTERRUPTED, RunDirectory
 from gauntlet.harness.records.schema import FaultOutcome, FaultRecord, Members, Results
 from gauntlet.harness.report import fault_words, properties
-from gauntlet.harness.report.details import Row, details, downtime_words, epoch_words
+from gauntlet.harness.report.verbose_figures import Row, details, downtime_words, epoch_words
 from gauntlet.harness.targets.external.examination.table import margin
 from gauntlet.harness.targets.instrumented_etcd.coverage import PROFILE, Profile
 from gauntlet.harness.text.target_names import OWN_NODE, for_people

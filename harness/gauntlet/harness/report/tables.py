@@ -21,7 +21,7 @@ from gauntlet.harness.analysis.properties import properties_of
 from gauntlet.harness.errors import counted
 from gauntlet.harness.plan import NO_WORKLOAD, UNLIMITED
 from gauntlet.harness.records.examination import Examination
-from gauntlet.harness.records.properties import State
+from gauntlet.harness.records.property_results import State
 from gauntlet.harness.records.schema import FaultRecord
 from gauntlet.harness.report.chart_data import OUTCOMES, RunFiles
 from gauntlet.harness.report.explanations import cost

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from typing import Final
 
-from gauntlet.harness.report.details import Row
 from gauntlet.harness.report.summary import Summary
+from gauntlet.harness.report.verbose_figures import Row
 from gauntlet.harness.text.line_wrapping import folded
 
 LABEL: Final = 13  # columns before what a row says

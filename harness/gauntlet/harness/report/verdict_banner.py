@@ -20,7 +20,7 @@ from gauntlet.harness.report.explanations import drawn
 from gauntlet.harness.report.html_elements import chip, facts, fold, numbers, table, text
 from gauntlet.harness.report.page_sentences import Lead, lasted, lead, machine_words, moment, seconds, summary
 from gauntlet.harness.report.summary import Summary
-from gauntlet.harness.report.timeline import contradicting
+from gauntlet.harness.report.violation_timeline import contradicting
 from msgspec import to_builtins
 
 MOST_LOG_LINES = 24  # around the contradiction

@@ -20,7 +20,7 @@ from typing import Any, Protocol, TypeVar, cast
 
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.targets import Target
-from gauntlet.harness.tools.event_loop_runner import Runner
+from gauntlet.harness.tools.nestable_event_loop import Runner
 from gauntlet.harness.tools.signal_handler_exceptions import cancelled_by_signal_errors
 
 T = TypeVar("T")

@@ -21,7 +21,12 @@ from gauntlet.harness.faults.registry import known_faults
 from gauntlet.harness.scenario.session import Session
 from gauntlet.harness.targets.base import FAILPOINTS
 from gauntlet.harness.targets.provision import lacks
-from gauntlet.harness.toxiproxy.toxics import InvalidToxic, check_attributes, check_stream, check_toxicity
+from gauntlet.harness.toxiproxy.toxic_schema import (
+    InvalidToxic,
+    check_attributes,
+    check_stream,
+    check_toxicity,
+)
 
 
 async def choose_fault(

@@ -8,7 +8,7 @@ from gauntlet.harness.engine.live_run import LiveRun
 from gauntlet.harness.errors import ScenarioError, unknown
 from gauntlet.harness.faults.fault import APPLICATION, names_no_leader
 from gauntlet.harness.faults.injection.reachable_members import survivors
-from gauntlet.harness.faults.injection.with_blocks import Blocks
+from gauntlet.harness.faults.injection.scenario_controlled_faults import Blocks
 from gauntlet.harness.faults.member_roles import FOLLOWER, LEADER, assign_roles, wait_for_leader
 from gauntlet.harness.plan import DEFAULT
 from gauntlet.harness.records.examination import STATUS_DENIED

@@ -10,7 +10,7 @@ from typing import Final
 from gauntlet.harness.engine.change_member_flags import give_flags, note_change, takes_other_flags
 from gauntlet.harness.errors import ScenarioError
 from gauntlet.harness.faults.kinds.process import until_it_serves
-from gauntlet.harness.faults.kinds.stop_member import KillMember, StopMember
+from gauntlet.harness.faults.kinds.scenario_stop_member import KillMember, StopMember
 from gauntlet.harness.faults.planning.request import FaultRequest
 from gauntlet.harness.scenario.fault_block import begin, end
 from gauntlet.harness.scenario.logs_and_metrics import log_of

@@ -20,7 +20,7 @@ from gauntlet.harness.application.connection_routes import process_name
 from gauntlet.harness.engine.live_run import LiveRun
 from gauntlet.harness.engine.nemesis.scripted import Script
 from gauntlet.harness.errors import HarnessError, ScenarioError
-from gauntlet.harness.faults.injection.with_blocks import Blocks
+from gauntlet.harness.faults.injection.scenario_controlled_faults import Blocks
 from gauntlet.harness.faults.kinds.process import wake
 from gauntlet.harness.records.rundir import RunDirectory
 from gauntlet.harness.records.schema import ScenarioRecord

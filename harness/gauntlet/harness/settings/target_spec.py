@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 
 from gauntlet.harness.errors import unknown
 from gauntlet.harness.settings.features_by_target_kind import Features
-from gauntlet.harness.settings.user_targets import accepted_options, registered_targets, split_own_target
+from gauntlet.harness.settings.find_target_class import accepted_options, registered_targets, split_own_target
 
 # What `etcd:3.6` stands for: the newest patch releases that Gauntlet follows.
 NEWEST: Final = {"3.4": "3.4.23", "3.5": "3.5.37", "3.6": "3.6.18", "3.7": "3.7.5"}

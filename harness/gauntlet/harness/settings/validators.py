@@ -88,7 +88,7 @@ def version(text: str) -> str | None:
 
 
 def lock_delays(text: str) -> str | None:
-    from gauntlet.harness.settings.instrumentation import valid_delays
+    from gauntlet.harness.settings.instrumented_etcd_environment import valid_delays
 
     if not valid_delays(text):
         return (

@@ -26,7 +26,7 @@ Layers, each of which imports only those below it:
 - factory: the kinds of target by name
 - local: clusters of processes or containers that Gauntlet starts
 - external, machine: somebody else's clusters; the disk, clock and power of a local process
-- user_targets, deadlines: a user's own classes; how long to wait for a cluster
+- user_target_wrapper, deadlines: a user's own classes; how long to wait for a cluster
 - current_members, snapshot_restore: follows changes of the membership; restores all members
 - base, needs: the class `Target`; what faults and workloads need of one
 - links, grpc_only_member: the proxied connections; a member that is known only by its API

@@ -101,7 +101,7 @@ class TargetOptions:
     env: Mapping[str, str] = field(default_factory=dict)
     member_env: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
     tls: bool = False  # members and clients show certificates to each other
-    credentials: str = ""  # a file, for somebody's cluster (credentials.py)
+    credentials: str = ""  # a file, for somebody's cluster (load_credentials.py)
     start_timeout: float = 60.0  # seconds until every member serves
     say: Callable[[str], None] = _silent
     prefix: str = PREFIX  # health checks read a key below it

@@ -7,13 +7,13 @@ from pkgutil import resolve_name
 
 from gauntlet.harness.settings.target_spec import Kind, TargetSpec
 from gauntlet.harness.targets.base import Target, TargetOptions, TargetSpecError
-from gauntlet.harness.targets.external.endpoints import EndpointsTarget
+from gauntlet.harness.targets.external.endpoints_target import EndpointsTarget
 from gauntlet.harness.targets.local.cluster import LocalCluster
 from gauntlet.harness.targets.local.command_target import CommandCluster
 from gauntlet.harness.targets.local.containers import ContainerCluster
 from gauntlet.harness.targets.local.etcd_proxies import ProxiedTarget
 from gauntlet.harness.targets.local.member_programs import programs_of
-from gauntlet.harness.targets.user_targets import create_own_target
+from gauntlet.harness.targets.user_target_wrapper import create_own_target
 from gauntlet.harness.text.redaction import remember_arguments
 
 

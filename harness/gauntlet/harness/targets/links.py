@@ -47,7 +47,7 @@ from gauntlet.harness.toxiproxy.client import (
     ToxiproxyUnreachable,
 )
 from gauntlet.harness.toxiproxy.launch import ToxiproxyServer, restart_toxiproxy
-from gauntlet.harness.toxiproxy.toxics import DOWNSTREAM, UPSTREAM, InvalidToxic
+from gauntlet.harness.toxiproxy.toxic_schema import DOWNSTREAM, UPSTREAM, InvalidToxic
 from gauntlet.harness.transport import http
 from gauntlet.harness.transport.tls import Tls
 
@@ -83,7 +83,7 @@ class Link:
 
 @dataclass(frozen=True, slots=True)
 class Toxic:
-    """A Toxiproxy toxic, such as latency, to add to a link. Units are as in toxiproxy/toxics.py."""
+    """A Toxiproxy toxic, such as latency, to add to a link. Units are as in toxiproxy/toxic_schema.py."""
 
     type: str
     stream: str

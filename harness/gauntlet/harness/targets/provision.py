@@ -27,13 +27,13 @@ from gauntlet.harness.settings.etcd_settings_parser import (
     without_settings,
 )
 from gauntlet.harness.settings.external_limits import Terms
-from gauntlet.harness.settings.instrumentation import NONE
+from gauntlet.harness.settings.instrumented_etcd_environment import NONE
 from gauntlet.harness.settings.options import OPTIONS, Options
 from gauntlet.harness.settings.target_spec import TargetSpec
 from gauntlet.harness.settings.validators import for_member
 from gauntlet.harness.targets.base import Target, TargetOptions
 from gauntlet.harness.targets.deadlines import start_deadline
-from gauntlet.harness.targets.external.endpoints import EndpointsTarget
+from gauntlet.harness.targets.external.endpoints_target import EndpointsTarget
 from gauntlet.harness.targets.factory import create_target
 from gauntlet.harness.targets.needs import ALL_LINKS, Needs
 

@@ -13,8 +13,8 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
-from gauntlet.harness.tools import build, cache
-from gauntlet.harness.tools.build import Say, check_version
+from gauntlet.harness.tools import build_upstream_programs, cache
+from gauntlet.harness.tools.build_upstream_programs import Say, check_version
 from gauntlet.harness.tools.cache import ToolError, ask, is_program, output_of
 from gauntlet.harness.tools.releases import download, should_download
 
@@ -40,12 +40,12 @@ def find_etcd(wanted: str, say: Say) -> Program:
     found = _etcd_of_version(version)
     if found is not None:
         return found
-    if should_download(build.has_module(version)):
+    if should_download(build_upstream_programs.has_module(version)):
         return Program(download("etcd", version, say), version, "cache")
-    if shutil.which("go") is None or not build.has_module(version):
+    if shutil.which("go") is None or not build_upstream_programs.has_module(version):
         raise ToolError(_nowhere(version))
     say(f"etcd {version} is not on this machine; building it (once)")
-    return Program(build.install_etcd(version, say), version, "cache")
+    return Program(build_upstream_programs.install_etcd(version, say), version, "cache")
 
 
 def architecture_variables() -> dict[str, str]:
@@ -101,7 +101,7 @@ def find_benchmark(say: Say) -> Path:
     for version in reversed(cache.versions("benchmark")):
         if (path := cache.cached("benchmark", version, "benchmark")) is not None:
             return path
-    return build.install_benchmark(build.BENCHMARK_VERSION, say)
+    return build_upstream_programs.install_benchmark(build_upstream_programs.BENCHMARK_VERSION, say)
 
 
 def find_h2spec() -> Program | None:

@@ -27,7 +27,7 @@ from typing import ClassVar
 import psutil
 from gauntlet.harness.text.redaction import redact
 from gauntlet.harness.tools.machine_load import raise_file_limit
-from gauntlet.harness.tools.python import python_command
+from gauntlet.harness.tools.safe_python_launch import python_command
 from gauntlet.harness.tools.watchdog import guard_group, signal_group
 
 _LOOK = 64 * 1024  # bytes of a log that are read at either end

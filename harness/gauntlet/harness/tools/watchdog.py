@@ -62,7 +62,9 @@ class _Watchdog:
         return unregister
 
     def _start(self) -> None:
-        from gauntlet.harness.tools.python import python_command  # the watchdog itself does without
+        from gauntlet.harness.tools.safe_python_launch import (
+            python_command,  # the watchdog itself does without
+        )
 
         theirs, self._pipe = os.pipe()
         with open(theirs, "rb") as lists:

@@ -14,7 +14,7 @@ from gauntlet.harness.toxiproxy.client import (
     ToxiproxyUnreachable,
 )
 from gauntlet.harness.toxiproxy.launch import ToxiproxyServer, ToxiproxySpecError, start_toxiproxy
-from gauntlet.harness.toxiproxy.toxics import InvalidToxic
+from gauntlet.harness.toxiproxy.toxic_schema import InvalidToxic
 
 __all__ = [
     "InvalidToxic",

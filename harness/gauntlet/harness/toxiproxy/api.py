@@ -20,7 +20,7 @@ from gauntlet.harness.toxiproxy import gojson
 from gauntlet.harness.toxiproxy.connection import ActiveToxic
 from gauntlet.harness.toxiproxy.gojson import BadBody, Field
 from gauntlet.harness.toxiproxy.proxy import AddressError, Proxy, toxic_json
-from gauntlet.harness.toxiproxy.toxics import (
+from gauntlet.harness.toxiproxy.toxic_schema import (
     STREAMS,
     TYPES,
     InvalidToxic,

@@ -4,7 +4,7 @@ What the library lacks and this adds:
 - a server per instance: the library keeps host and port on one class, so each adapter loads the library's
   modules once more under a private name, and the copies share nothing with each other or with the user's own;
 - timeouts, which report since when the server has hung, and 5xx responses raised as errors;
-- attributes, streams, toxicity and names checked before anything is sent (toxics.py);
+- attributes, streams, toxicity and names checked before anything is sent (toxic_schema.py);
 - updates of proxies and toxics;
 - every change read back from the server, with StateMismatch if it differs from the request.
 
@@ -29,7 +29,7 @@ from urllib.parse import quote, urljoin
 
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.tools.find import OLDEST_TOXIPROXY
-from gauntlet.harness.toxiproxy.toxics import check_attributes, check_stream, check_toxicity, check_type
+from gauntlet.harness.toxiproxy.toxic_schema import check_attributes, check_stream, check_toxicity, check_type
 
 if TYPE_CHECKING:
     import requests

@@ -18,8 +18,8 @@ from contextlib import suppress
 from dataclasses import dataclass
 from random import Random
 
+from gauntlet.harness.toxiproxy.toxic_schema import DOWNSTREAM, UPSTREAM
 from gauntlet.harness.toxiproxy.toxic_stages import STAGES, Next, Stage
-from gauntlet.harness.toxiproxy.toxics import DOWNSTREAM, UPSTREAM
 
 _NO_LINGER = struct.pack("ii", 1, 0)
 _HIGH_WATER = 256 * 1024

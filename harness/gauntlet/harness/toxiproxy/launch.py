@@ -21,7 +21,7 @@ from gauntlet.harness.errors import unknown
 from gauntlet.harness.tools.cache import ToolError
 from gauntlet.harness.tools.find import OLDEST_TOXIPROXY, find_toxiproxy
 from gauntlet.harness.tools.ports import PortPool
-from gauntlet.harness.tools.python import python_command
+from gauntlet.harness.tools.safe_python_launch import python_command
 from gauntlet.harness.tools.spawn import Child, spawn, tail
 from gauntlet.harness.toxiproxy.client import (
     Toxiproxy,

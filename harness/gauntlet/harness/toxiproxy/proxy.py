@@ -10,7 +10,7 @@ from random import Random
 from typing import Any
 
 from gauntlet.harness.toxiproxy.connection import ActiveToxic, Connection
-from gauntlet.harness.toxiproxy.toxics import DOWNSTREAM, STREAMS, UPSTREAM
+from gauntlet.harness.toxiproxy.toxic_schema import DOWNSTREAM, STREAMS, UPSTREAM
 
 _BACKLOG = 1024
 _WORDS = {  # as Go says them

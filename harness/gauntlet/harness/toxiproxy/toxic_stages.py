@@ -9,7 +9,7 @@ A direction is a chain of stages. Rules:
    `removed` is called after that: true means that removing the toxic closes the connection.
 5. After `_finish` a stage is dead: it holds nothing and has no timer.
 
-What each toxic does, the quirks of the real server included, is in toxics.py and in each class.
+What each toxic does, the quirks of the real server included, is in toxic_schema.py and in each class.
 """
 
 from __future__ import annotations

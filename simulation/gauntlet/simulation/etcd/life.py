@@ -20,7 +20,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
-from gauntlet.harness.settings.instrumentation import COUNTERS, counters_file
+from gauntlet.harness.settings.instrumented_etcd_environment import COUNTERS, counters_file
 from gauntlet.simulation.etcd.disk import Disk, copy_out
 from gauntlet.simulation.etcd.protocol import DELAY_LOCKS, FRAME, HOLD_LOG, STEP, Child
 from gauntlet.simulation.etcd.sockets import Sockets

@@ -12,7 +12,7 @@ from pathlib import Path
 
 from gauntlet.harness.known_bugs.disk_bug_names import DAMAGED_LENGTH_BUG, LOST_RENAME_BUG
 from gauntlet.harness.settings.etcd_settings_parser import parse_flags, read_settings
-from gauntlet.harness.settings.instrumentation import delay_environment
+from gauntlet.harness.settings.instrumented_etcd_environment import delay_environment
 from gauntlet.harness.targets.base import TargetOptions
 from gauntlet.harness.targets.local.member_programs import Program, as_spelled, flags_in, respelled
 from gauntlet.harness.targets.local.rejected_join import ATTEMPT_LINES, was_turned_away

@@ -7,7 +7,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import cast
 
-from gauntlet.harness.settings.instrumentation import goroutines_file
+from gauntlet.harness.settings.instrumented_etcd_environment import goroutines_file
 from gauntlet.harness.targets.base import (
     MemberDied,
     StatusClient,

@@ -14,7 +14,7 @@ from gauntlet.harness.conformance.sequences.compare import _ranges_in
 from gauntlet.harness.conformance.sequences.pairs import Pairs, share_played
 from gauntlet.harness.conformance.sequences.random_values import Names
 from gauntlet.harness.conformance.sequences.search import Search
-from gauntlet.harness.conformance.sequences.state_changes import CHANGES
+from gauntlet.harness.conformance.sequences.state_change_catalog import CHANGES
 from gauntlet.harness.conformance.sequences.steps import (
     COMPACTED,
     Audit,

@@ -29,7 +29,7 @@ from gauntlet.harness.conformance.sequences.target_abilities import Abilities
 from gauntlet.harness.engine.liveness.trial_clients import Trials
 from gauntlet.harness.faults.kinds import disaster_recovery
 from gauntlet.harness.hunt.draw import CONFIG_FILE, HTTP_PORT, SETUPS, drawn, settable
-from gauntlet.harness.settings.backport_check import is_since
+from gauntlet.harness.settings.version_has_behavior import is_since
 from gauntlet.harness.transport import gateway
 from gauntlet.reference.services.cluster import ClusterService
 

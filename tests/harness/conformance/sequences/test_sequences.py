@@ -21,7 +21,7 @@ from gauntlet.harness.conformance.sequences.random_values import Names
 from gauntlet.harness.conformance.sequences.search import Search
 from gauntlet.harness.conformance.sequences.shrink import OutOfTime, shrink
 from gauntlet.harness.conformance.sequences.single_run import Trial
-from gauntlet.harness.conformance.sequences.state_changes import CHANGES
+from gauntlet.harness.conformance.sequences.state_change_catalog import CHANGES
 from gauntlet.harness.conformance.sequences.steps import (
     COMPACTED,
     LEARNER,

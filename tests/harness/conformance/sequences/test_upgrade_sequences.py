@@ -10,10 +10,10 @@ import pytest
 from gauntlet.harness.conformance.sequences import builder, storage_version_check, upgrades
 from gauntlet.harness.conformance.sequences.pairs import Pairs
 from gauntlet.harness.conformance.sequences.search import Search
-from gauntlet.harness.conformance.sequences.state_changes import CHANGES
+from gauntlet.harness.conformance.sequences.state_change_catalog import CHANGES
 from gauntlet.harness.conformance.sequences.steps import Begin, End
 from gauntlet.harness.conformance.sequences.target_abilities import Abilities
-from gauntlet.harness.faults.planning.upgrade_faults import suits_an_upgrade
+from gauntlet.harness.faults.planning.allowed_during_upgrade import suits_an_upgrade
 from gauntlet.harness.faults.registry import known_faults
 from gauntlet.harness.targets.base import TargetSpecError
 

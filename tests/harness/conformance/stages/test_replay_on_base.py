@@ -14,10 +14,10 @@ from gauntlet.harness import cli
 from gauntlet.harness.conformance.sequences import search, single_run
 from gauntlet.harness.conformance.sequences.steps import Entry, Script, Wait
 from gauntlet.harness.conformance.sequences.target_abilities import Abilities
-from gauntlet.harness.conformance.stages import clock as stage_clock
 from gauntlet.harness.conformance.stages import hunt, jobs, replay_on_base, runner
-from gauntlet.harness.conformance.stages.clock import Clock
+from gauntlet.harness.conformance.stages import time_budget_clock as stage_clock
 from gauntlet.harness.conformance.stages.jobs import Done, rest_of
+from gauntlet.harness.conformance.stages.time_budget_clock import Clock
 from gauntlet.harness.hunt import try_other_etcd
 from gauntlet.harness.hunt.attempt import Outcome
 from gauntlet.harness.hunt.findings import Findings

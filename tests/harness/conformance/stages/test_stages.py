@@ -8,7 +8,7 @@ import pytest
 from gauntlet.harness import cli
 from gauntlet.harness.conformance.case import REGISTRY
 from gauntlet.harness.conformance.sequences import search, upgrades
-from gauntlet.harness.conformance.stages import clock, hunt, jobs, runner
+from gauntlet.harness.conformance.stages import hunt, jobs, runner, time_budget_clock
 from gauntlet.harness.conformance.stages.jobs import Done
 from gauntlet.harness.faults.registry import known_faults
 from gauntlet.harness.hunt.attempt import Outcome
@@ -54,7 +54,7 @@ def work(monkeypatch, tmp_path):
     monkeypatch.setattr(hunt, "hunt_for", hunt_for)
     monkeypatch.setattr(search, "settable", lambda *_arguments, **_options: [])
     monkeypatch.setattr(runner, "warm_up", lambda: None)
-    monkeypatch.setattr(clock, "time", SimpleNamespace(monotonic=lambda: seen.now))
+    monkeypatch.setattr(time_budget_clock, "time", SimpleNamespace(monotonic=lambda: seen.now))
     return seen
 
 

@@ -6,7 +6,7 @@ CI takes each fault through one front end, and the nightly tier takes it through
 from random import Random
 
 import pytest
-from gauntlet.harness.bench.beside_option import activities_of
+from gauntlet.harness.bench.background_option import activities_of
 from gauntlet.harness.faults import FaultSpecError, known_faults
 from gauntlet.harness.faults.kinds.legacy import ALIASES
 from gauntlet.harness.faults.member_roles import LEADER, ROLES

@@ -14,7 +14,7 @@ from gauntlet.harness.faults.declaration import Assumption, declaration_of
 from gauntlet.harness.faults.observers.leader import LeaderObserver
 from gauntlet.harness.hunt.draw import drawn
 from gauntlet.harness.plan import NotPossible
-from gauntlet.harness.records.properties import State
+from gauntlet.harness.records.property_results import State
 from gauntlet.harness.records.schema import faults_of, members_of
 from gauntlet.harness.testing import ClusterUnderTest, Plan, Settings, run_once
 from gauntlet.simulation.net import Network

@@ -19,7 +19,7 @@ from gauntlet.harness.judge import read_run
 from gauntlet.harness.records.schema import faults_of, members_of, sharp_phases_of
 from gauntlet.harness.run import conclude, record
 from gauntlet.harness.testing import ClusterUnderTest, Plan, Settings, run_once
-from gauntlet.harness.tools.event_loop_runner import Runner
+from gauntlet.harness.tools.nestable_event_loop import Runner
 from gauntlet.workloads import Workload, step
 
 LIGHT = {"target": "simulated", "workload": "lease", "clients": 2, "rate": 10, "seed": 1}

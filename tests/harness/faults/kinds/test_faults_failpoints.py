@@ -20,7 +20,7 @@ from gauntlet.harness.plan import Plan, PlanError
 from gauntlet.harness.targets import TargetOptions, create_target
 from gauntlet.harness.targets.base import MemberDied
 from gauntlet.harness.tools import cache
-from gauntlet.harness.tools.build import WITH_FAILPOINTS
+from gauntlet.harness.tools.build_upstream_programs import WITH_FAILPOINTS
 from gauntlet.harness.transport import http
 from porcupine.search import Verdict
 from support.needs import need

@@ -2,7 +2,7 @@
 
 from itertools import pairwise
 
-from gauntlet.harness.targets.local.upgrade_path import age_order
+from gauntlet.harness.targets.local.previous_release import age_order
 
 
 def test_a_pre_release_comes_before_its_release_and_the_node_after_it():

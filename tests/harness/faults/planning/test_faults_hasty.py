@@ -8,7 +8,7 @@ from gauntlet.harness.faults import FaultSpecError, known_faults, make_plan
 from gauntlet.harness.faults.kinds.disaster_recovery import Disaster
 from gauntlet.harness.faults.kinds.process import Downgrade, Kill, Restart, Upgrade
 from gauntlet.harness.faults.planning import hasty_procedures
-from gauntlet.harness.faults.planning.episode_faults import aimed
+from gauntlet.harness.faults.planning.adapt_for_episode import aimed
 from gauntlet.harness.faults.planning.hasty_procedures import PROCEDURES
 from gauntlet.harness.faults.planning.request import params_of
 from gauntlet.harness.plan import SIMULATED

@@ -11,7 +11,7 @@ from gauntlet.harness.cli.commands.simulate import simulate
 from gauntlet.harness.cli.root import call
 from gauntlet.harness.hunt.draw import drawn, with_seed
 from gauntlet.harness.plan import Plan
-from gauntlet.harness.targets.instrumented_etcd import overlay
+from gauntlet.harness.targets.instrumented_etcd import go_stdlib_overlay
 from gauntlet.harness.targets.instrumented_etcd.build import Build, Go
 from gauntlet.harness.targets.instrumented_etcd.changed_code import NO_PROOF, Patch
 from gauntlet.harness.targets.instrumented_etcd.coverage import Profile
@@ -80,7 +80,7 @@ def test_a_newer_go_is_tried_unless_a_tested_one_will_do(
     program.write_text(GO.format(installed=installed, setting=setting))
     program.chmod(0o755)
     monkeypatch.setenv("PATH", str(program.parent), prepend=":")
-    monkeypatch.setattr(overlay, "SUPPORTED", ("1.25", "1.26", "1.27"))
+    monkeypatch.setattr(go_stdlib_overlay, "SUPPORTED", ("1.25", "1.26", "1.27"))
     if of_the_module:
         (tmp_path / "go.mod").write_text(f"go version {of_the_module} linux/amd64")
     go = Go(tmp_path, "etcd")

@@ -319,7 +319,7 @@ def test_endpoints(etcd: str, options: TargetOptions, run: Run) -> None:
 def test_other_versions(spec: str, options: TargetOptions, run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
     try:
         with monkeypatch.context() as patched:
-            patched.setattr("gauntlet.harness.tools.build.find_go", _no_go)
+            patched.setattr("gauntlet.harness.tools.build_upstream_programs.find_go", _no_go)
             version = find_etcd(spec.removeprefix("etcd:"), print).version
     except ToolError as error:
         pytest.skip(str(error))

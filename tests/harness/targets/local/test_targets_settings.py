@@ -136,7 +136,7 @@ def test_a_hidden_flag_wins_over_the_short_log(cluster, script, run):
     ],
 )
 def test_a_hidden_obstacle_is_named(flags, variables, nodes, message, cluster, script, url, run, monkeypatch):
-    monkeypatch.setattr("gauntlet.harness.targets.local.startup_setting_conflicts.FORWARDING_SECONDS", 0.0)
+    monkeypatch.setattr("gauntlet.harness.targets.local.startup_log_diagnosis.FORWARDING_SECONDS", 0.0)
     with pytest.raises(TargetError, match=message):
         run(started(cluster(script(flags.format(url), variables), nodes=nodes)))
 

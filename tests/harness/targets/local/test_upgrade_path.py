@@ -5,13 +5,13 @@ from types import SimpleNamespace
 import pytest
 from gauntlet.harness.engine.planning import prepare
 from gauntlet.harness.faults import parse_faults
-from gauntlet.harness.faults.planning.upgrade_faults import suits_an_upgrade
+from gauntlet.harness.faults.planning.allowed_during_upgrade import suits_an_upgrade
 from gauntlet.harness.hunt import upgrades
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.settings.target_spec import NEWEST, TargetSpec
-from gauntlet.harness.targets.local import upgrade_path
+from gauntlet.harness.targets.local import previous_release as upgrade_path
 from gauntlet.harness.targets.local.member_programs import programs_of
-from gauntlet.harness.targets.local.upgrade_path import age_order, previous_release, version_of
+from gauntlet.harness.targets.local.previous_release import age_order, previous_release, version_of
 from gauntlet.harness.targets.provision import target_options
 from gauntlet.harness.tools.cache import ToolError
 

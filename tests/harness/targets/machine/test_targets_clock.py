@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 from gauntlet.harness.targets.machine import clock
 from gauntlet.harness.targets.machine.clock import Clock, missing_for_clocks
-from gauntlet.harness.targets.machine.disk import Disk
+from gauntlet.harness.targets.machine.strace_disk_faults import Disk
 from gauntlet.harness.tools.spawn import spawn
 from support.needs import need
 

@@ -13,7 +13,7 @@ from random import Random
 
 import pytest
 import support
-from gauntlet.harness.targets.machine.disk import Disk
+from gauntlet.harness.targets.machine.strace_disk_faults import Disk
 from gauntlet.harness.tools.spawn import Child, spawn
 
 pytestmark = pytest.mark.needs("strace")

@@ -6,7 +6,7 @@ from random import Random
 
 import pytest
 from gauntlet.harness.targets.machine import strace_parser
-from gauntlet.harness.targets.machine.disk import Disk
+from gauntlet.harness.targets.machine.strace_disk_faults import Disk
 from gauntlet.harness.tools.spawn import spawn
 
 pytestmark = pytest.mark.integration

@@ -26,7 +26,7 @@ from gauntlet.api.wire.closing import close_listeners
 from gauntlet.api.wire.frames import PREFACE
 from gauntlet.harness.application.connection_faults import Gate, Withheld
 from gauntlet.harness.application.relay.calls import Caller, Undecodable
-from gauntlet.harness.application.relay.classify_requests import UNREADABLE
+from gauntlet.harness.application.relay.decode_http_exchanges import UNREADABLE
 from gauntlet.harness.application.relay.http1 import Http1
 from gauntlet.harness.application.relay.http2 import Http2
 from gauntlet.harness.errors import HarnessError

@@ -209,14 +209,14 @@ def bench(
     undecided.
     """
     import msgspec
-    from gauntlet.harness.bench.admin_operations import TIMED
     from gauntlet.harness.bench.as_json import as_json as for_programs
     from gauntlet.harness.bench.background_activities import ACTIVITIES
+    from gauntlet.harness.bench.background_option import NAMED_LOADS
     from gauntlet.harness.bench.baseline import required_cells, sensitivity, turns_of
-    from gauntlet.harness.bench.beside_option import NAMED_LOADS
     from gauntlet.harness.bench.cells import check_loads
     from gauntlet.harness.bench.conclusion import undecided
     from gauntlet.harness.bench.loads import LOADS
+    from gauntlet.harness.bench.operation_durations import TIMED
     from gauntlet.harness.bench.page import as_html
     from gauntlet.harness.bench.results import Results
     from gauntlet.harness.bench.run_rounds import Comparison
@@ -307,12 +307,12 @@ def _with_rates(code: int, results: Results) -> int:
     """Returns the exit code `code`, changed to WORSE if a rate of --rates was not sustained, or else to
     UNDECIDED if the verdict on a rate is undecided. WORSE is never changed.
     """
-    from gauntlet.harness.bench import sustained_rates
+    from gauntlet.harness.bench import requested_rate_check
 
-    verdicts = {rate.verdict for rate in sustained_rates.given_rates(results)}
-    if code == WORSE or sustained_rates.NOT_SUSTAINED in verdicts:
+    verdicts = {rate.verdict for rate in requested_rate_check.given_rates(results)}
+    if code == WORSE or requested_rate_check.NOT_SUSTAINED in verdicts:
         return WORSE
-    return UNDECIDED if sustained_rates.UNDECIDED in verdicts else code
+    return UNDECIDED if requested_rate_check.UNDECIDED in verdicts else code
 
 
 def _make_plan(values: dict[str, Any]) -> BenchPlan:

@@ -31,7 +31,7 @@ if TYPE_CHECKING:
 
     from gauntlet.checkers.explain.diagnosis import Diagnosis
     from gauntlet.harness.analysis.saved_histories import Judged, Saved, Verified
-    from gauntlet.harness.records.properties import PropertyResult
+    from gauntlet.harness.records.property_results import PropertyResult
     from gauntlet.harness.report.chart_data import RunFiles
     from porcupine.loading import Options
     from porcupine.search import Verdict
@@ -329,7 +329,7 @@ def _of_a_certificate(verified: Verified) -> Output:
 
 
 def _pass_words(properties: Mapping[str, PropertyResult]) -> str:
-    from gauntlet.harness.records.properties import unrequired_violations
+    from gauntlet.harness.records.property_results import unrequired_violations
     from gauntlet.harness.report.properties import pass_words
 
     return "; ".join(filter(None, [pass_words(properties), unrequired_violations(properties)]))

@@ -9,14 +9,14 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from gauntlet.harness.cli import settings
+from gauntlet.harness.cli.attach_external_cluster import attach_to
 from gauntlet.harness.cli.click_classes import command
-from gauntlet.harness.cli.external_cluster import attach_to
 from gauntlet.harness.cli.options import cluster, plan_options, result_as_json
 from gauntlet.harness.cli.terminal.as_json import print_json
 from gauntlet.harness.errors import HarnessError, printable
 
 if TYPE_CHECKING:
-    from gauntlet.harness.targets.external.endpoints import EndpointsTarget
+    from gauntlet.harness.targets.external.endpoints_target import EndpointsTarget
 
 
 @command()
@@ -32,7 +32,7 @@ def cleanup(as_json: bool, **values: str) -> int:
     """
     from gauntlet.api.errors import RpcError
     from gauntlet.harness.records.examination import Severity, in_a_line
-    from gauntlet.harness.targets.external.examination.survey import examine
+    from gauntlet.harness.targets.external.examination.examine_cluster import examine
     from gauntlet.harness.tools.tasks import run_until_interrupted
     from gauntlet.harness.tools.undo_commands import needing_repair
 

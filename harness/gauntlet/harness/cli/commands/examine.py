@@ -6,8 +6,8 @@ from itertools import groupby
 
 import click
 from gauntlet.harness.cli import settings
+from gauntlet.harness.cli.attach_external_cluster import attach_to, with_plain_addresses
 from gauntlet.harness.cli.click_classes import command
-from gauntlet.harness.cli.external_cluster import attach_to, with_plain_addresses
 from gauntlet.harness.cli.options import cluster, plan_options, result_as_json
 from gauntlet.harness.cli.terminal.as_json import print_json
 from gauntlet.harness.errors import printable

@@ -82,7 +82,7 @@ def run_with(
     plan = settings.make_plan(values, settings.resolve_command(settings.typed(values)))
     if not (ui or ui_listen):
         return execute(plan, out, verbose, as_json)
-    from gauntlet.harness.cli.terminal.serve_ui import wait_for_interrupt
+    from gauntlet.harness.cli.terminal.start_web_ui import wait_for_interrupt
     from gauntlet.harness.cli.terminal.web_ui_progress import live_page
 
     said = sys.stderr if as_json else sys.stdout

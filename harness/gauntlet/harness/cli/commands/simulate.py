@@ -20,7 +20,7 @@ from gauntlet.harness.cli.text_layout import near, say
 from gauntlet.harness.errors import HarnessError, counted
 from gauntlet.harness.plan import SIMULATED, Plan, describe_target
 from gauntlet.harness.records.rundir import RUNS, RunDirectory
-from gauntlet.harness.settings.instrumentation import goroutines_file
+from gauntlet.harness.settings.instrumented_etcd_environment import goroutines_file
 from gauntlet.harness.settings.option_declaration import Scope
 from gauntlet.harness.settings.options import names_in
 from gauntlet.harness.settings.project import simulated_store, simulated_target

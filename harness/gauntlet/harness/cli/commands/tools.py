@@ -29,7 +29,7 @@ def install_tool(program: str) -> int:
     Without a Go that can build them, or if GAUNTLET_MIRROR is set, etcd and toxiproxy come from their
     official release archives. The others need Go.
     """
-    from gauntlet.harness.tools.build import install
+    from gauntlet.harness.tools.build_upstream_programs import install
     from gauntlet.harness.tools.interrupt import answered_by, interrupted
 
     with answered_by(interrupted):

@@ -55,8 +55,8 @@ def ui(
     """
     import ssl
 
-    from gauntlet.harness.cli.terminal.serve_ui import serving, wait_for_interrupt
-    from gauntlet.harness.transport.credentials import NOT_VERIFIED, verifies_members
+    from gauntlet.harness.cli.terminal.start_web_ui import serving, wait_for_interrupt
+    from gauntlet.harness.transport.load_credentials import NOT_VERIFIED, verifies_members
     from gauntlet.harness.transport.tls import accept_any_server
 
     to_etcd = to_browsers = None

@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from gauntlet.harness.cli.init import wheel
-from gauntlet.harness.cli.init.settings import with_settings
+from gauntlet.harness.cli.init.edit_pyproject import with_settings
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.settings.options import Options
 from gauntlet.harness.settings.project import (
@@ -26,7 +26,7 @@ from gauntlet.harness.settings.project import (
 from gauntlet.harness.settings.pyproject_table import FILE, Config, read_config
 from gauntlet.harness.settings.resolve import Resolved
 from gauntlet.harness.settings.target_spec import Kind, TargetSpec
-from gauntlet.harness.targets.instrumented_etcd.overlay import SUPPORTED
+from gauntlet.harness.targets.instrumented_etcd.go_stdlib_overlay import SUPPORTED
 from gauntlet.harness.targets.provision import provide
 from gauntlet.harness.text.redaction import redact
 

@@ -9,8 +9,8 @@ from typing import Any, Final
 from gauntlet.harness.cli.click_classes import fail
 from gauntlet.harness.cli.text_layout import command, folded, near, width_of
 from gauntlet.harness.report import properties
-from gauntlet.harness.report.details import Row, check_rows
 from gauntlet.harness.report.text_lines import LABEL, row_lines, summary_lines
+from gauntlet.harness.report.verbose_figures import Row, check_rows
 from gauntlet.harness.run import RunResult, summary_of
 from porcupine.search import Verdict
 from rich.console import Console

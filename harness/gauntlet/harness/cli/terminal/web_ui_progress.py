@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from gauntlet.harness.cli.terminal.progress import title
-from gauntlet.harness.cli.terminal.serve_ui import serving
+from gauntlet.harness.cli.terminal.start_web_ui import serving
 from gauntlet.harness.engine.progress import View
 from gauntlet.harness.plan import Plan
 

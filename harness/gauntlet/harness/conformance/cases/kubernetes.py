@@ -18,7 +18,7 @@ from gauntlet.checkers.traits import Trait
 from gauntlet.harness.conformance.case import case
 from gauntlet.harness.conformance.case_client import Talk, Watcher
 from gauntlet.harness.conformance.expect import expect, expect_error, expect_keys, expect_that, expect_values
-from gauntlet.harness.conformance.range_stream import expect_same_stream, listed
+from gauntlet.harness.conformance.range_stream_comparison import expect_same_stream, listed
 from gauntlet.workloads.workload import together
 
 COMPACT_KEY = b"compact_rev_key"  # where API servers agree on who compacts

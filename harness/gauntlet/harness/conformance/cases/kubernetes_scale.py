@@ -11,7 +11,7 @@ from gauntlet.harness.conformance.case import case
 from gauntlet.harness.conformance.case_client import Talk
 from gauntlet.harness.conformance.cases.kubernetes import create, watch_all
 from gauntlet.harness.conformance.expect import expect, expect_keys
-from gauntlet.harness.conformance.range_stream import listed
+from gauntlet.harness.conformance.range_stream_comparison import listed
 
 MANY, AT_ONCE = 1_100, 20  # objects
 PAGE: Final = 500  # objects; the default of kubectl and of informers

@@ -14,7 +14,7 @@ from gauntlet.harness.conformance.case import case
 from gauntlet.harness.conformance.case_client import Talk
 from gauntlet.harness.conformance.cases.kubernetes import create, current, objects, remove, update
 from gauntlet.harness.conformance.expect import expect, expect_keys, expect_values
-from gauntlet.harness.conformance.range_stream import listed
+from gauntlet.harness.conformance.range_stream_comparison import listed
 
 Names = Sequence[str]
 Body = Callable[[Talk, Names], Awaitable[None]]

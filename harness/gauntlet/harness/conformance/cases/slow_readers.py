@@ -20,7 +20,7 @@ from gauntlet.harness.conformance.cases.gateway import b64
 from gauntlet.harness.conformance.cases.kubernetes import create, remove, update
 from gauntlet.harness.conformance.cases.maintenance import SNAPSHOT
 from gauntlet.harness.conformance.expect import Mismatch, expect, words
-from gauntlet.harness.conformance.range_stream import expect_same_stream
+from gauntlet.harness.conformance.range_stream_comparison import expect_same_stream
 
 LARGE_VALUE: Final = b"x" * 300_000
 FILLING: Final = 32  # large values that exceed the windows

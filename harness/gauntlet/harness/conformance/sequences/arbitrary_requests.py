@@ -15,7 +15,7 @@ from gauntlet.workloads.client import PATHS
 _LEFT_TO_OTHERS: Final = ("Lock/", "Election/", "Auth/AuthEnable", "Auth/AuthDisable", "Maintenance/Alarm")
 """Prefixes of the RPCs that are not sent at random, because they block or change what later requests may do.
 
-`state_changes` sends them, together with the steps that have to follow.
+`state_change_catalog` sends them, together with the steps that have to follow.
 """
 _WEIGHTS: Final = {
     rpc: weight**0.5

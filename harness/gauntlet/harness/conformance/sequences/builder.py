@@ -16,7 +16,7 @@ from gauntlet.harness.conformance.sequences.arbitrary_requests import Arbitrary
 from gauntlet.harness.conformance.sequences.pairs import ROUNDS
 from gauntlet.harness.conformance.sequences.random_values import Names
 from gauntlet.harness.conformance.sequences.round_faults import Recoveries, Recovery, crash
-from gauntlet.harness.conformance.sequences.state_changes import CHANGES, Change, Changes
+from gauntlet.harness.conformance.sequences.state_change_catalog import CHANGES, Change, Changes
 from gauntlet.harness.conformance.sequences.steps import (
     Audit,
     AwaitExpiry,

@@ -14,7 +14,7 @@ from gauntlet.harness.conformance.sequences.steps import Transport
 from gauntlet.harness.engine.clients.pool import CONNECT_SECONDS
 from gauntlet.harness.engine.live_run import LiveRun
 from gauntlet.harness.faults.fault import ROOT
-from gauntlet.harness.settings.backport_check import is_since
+from gauntlet.harness.settings.version_has_behavior import is_since
 from gauntlet.harness.tools.tasks import ended
 from gauntlet.workloads.client import OLD_TOKEN, PATHS, Client, Stream
 

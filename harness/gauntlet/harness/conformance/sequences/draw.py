@@ -18,7 +18,7 @@ from gauntlet.harness.conformance.sequences import option_pairs, random_member_f
 from gauntlet.harness.conformance.sequences.builder import LAX, Builder, add_round, begin_rounds, deal_changes
 from gauntlet.harness.conformance.sequences.pairs import Pairs
 from gauntlet.harness.conformance.sequences.round_faults import COMMIT_SECONDS, Recovery, crash
-from gauntlet.harness.conformance.sequences.state_changes import CHANGES, Change
+from gauntlet.harness.conformance.sequences.state_change_catalog import CHANGES, Change
 from gauntlet.harness.conformance.sequences.steps import (
     FIRST,
     NOW,

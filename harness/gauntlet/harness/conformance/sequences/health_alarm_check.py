@@ -12,7 +12,7 @@ from typing import Final
 
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.errors import counted
-from gauntlet.harness.settings.backport_check import is_since
+from gauntlet.harness.settings.version_has_behavior import is_since
 from gauntlet.harness.targets.base import Member
 from gauntlet.harness.targets.member import get_page
 

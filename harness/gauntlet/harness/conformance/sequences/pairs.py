@@ -8,7 +8,7 @@ from random import Random
 from typing import Final, NamedTuple
 
 from gauntlet.harness.conformance.sequences.round_faults import rebuilds_state
-from gauntlet.harness.conformance.sequences.state_changes import CHANGES, Changes
+from gauntlet.harness.conformance.sequences.state_change_catalog import CHANGES, Changes
 from gauntlet.harness.faults.registry import known_faults
 
 Pair = tuple[str, str]

@@ -34,7 +34,7 @@ from gauntlet.harness.engine.recording.facts_before_load import facts_of_member
 from gauntlet.harness.engine.steps.final_checks import EXPIRY_SECONDS
 from gauntlet.harness.errors import is_of_this_machine
 from gauntlet.harness.faults.fault import Fault, Refused
-from gauntlet.harness.faults.injection.with_blocks import Blocks
+from gauntlet.harness.faults.injection.scenario_controlled_faults import Blocks
 from gauntlet.harness.faults.kinds.disaster_recovery import NotRebuilt
 from gauntlet.harness.faults.kinds.process import AGREED_SECONDS, DowngradeStuck
 from gauntlet.harness.faults.member_roles import wait_for_leader

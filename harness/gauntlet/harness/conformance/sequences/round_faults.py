@@ -17,12 +17,12 @@ from random import Random
 from typing import Any, Final
 
 from gauntlet.checkers.environment.effects import Effect
-from gauntlet.harness.conformance.sequences.state_changes import REMOVE_LEARNER
+from gauntlet.harness.conformance.sequences.state_change_catalog import REMOVE_LEARNER
 from gauntlet.harness.conformance.sequences.steps import FIRST, Begin, End, Lead, Step, Wait
 from gauntlet.harness.conformance.sequences.target_abilities import Abilities
 from gauntlet.harness.faults.declaration import declaration_of
 from gauntlet.harness.faults.fault import USERS, Fault
-from gauntlet.harness.faults.planning.episode_faults import aimed
+from gauntlet.harness.faults.planning.adapt_for_episode import aimed
 from gauntlet.harness.faults.registry import known_faults
 from gauntlet.harness.targets.base import DISK
 

@@ -21,18 +21,18 @@ from gauntlet.harness.conformance.sequences.draw import LONG_LOG, SHORT_LOG, on_
 from gauntlet.harness.conformance.sequences.pairs import Pairs
 from gauntlet.harness.conformance.sequences.round_faults import Recovery
 from gauntlet.harness.conformance.sequences.search import say
-from gauntlet.harness.conformance.sequences.state_changes import REMOVE_LEARNER
+from gauntlet.harness.conformance.sequences.state_change_catalog import REMOVE_LEARNER
 from gauntlet.harness.conformance.sequences.steps import AwaitVersion, Begin, End, Entry, Lead, Script, Step
 from gauntlet.harness.conformance.sequences.target_abilities import Abilities
 from gauntlet.harness.faults.declaration import declaration_of
 from gauntlet.harness.faults.kinds.process import Downgrade, Upgrade
+from gauntlet.harness.faults.planning.allowed_during_upgrade import suits_an_upgrade
 from gauntlet.harness.faults.planning.hasty_procedures import sometimes_hasty
-from gauntlet.harness.faults.planning.upgrade_faults import suits_an_upgrade
 from gauntlet.harness.faults.registry import known_faults
 from gauntlet.harness.hunt.draw import settable, shared_settings
 from gauntlet.harness.settings.target_spec import TargetSpec
 from gauntlet.harness.targets.base import TargetSpecError
-from gauntlet.harness.targets.local.upgrade_path import is_upgradable, previous_release
+from gauntlet.harness.targets.local.previous_release import is_upgradable, previous_release
 
 _SIZES: Final = (1, 3, 3, 3)
 _LONG_LOG_SHARE: Final = 0.4  # of the sequences

@@ -27,8 +27,8 @@ from typing import Final
 from gauntlet.harness.analysis.member_logs import NAME as LOGS
 from gauntlet.harness.conformance.sequences.search import SHRINK_SECONDS
 from gauntlet.harness.conformance.stages import jobs
-from gauntlet.harness.conformance.stages.clock import Clock
 from gauntlet.harness.conformance.stages.jobs import Done, Setup
+from gauntlet.harness.conformance.stages.time_budget_clock import Clock
 from gauntlet.harness.errors import HarnessError, counted
 from gauntlet.harness.hunt import try_other_etcd as repeat
 from gauntlet.harness.hunt.attempt import Outcome

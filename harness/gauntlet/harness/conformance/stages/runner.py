@@ -30,11 +30,11 @@ from gauntlet.harness.conformance.sequences.search import SHRINK_SECONDS
 from gauntlet.harness.conformance.sequences.single_run import why_no_failpoints
 from gauntlet.harness.conformance.sequences.target_abilities import draws_failpoints
 from gauntlet.harness.conformance.stages import jobs as stage_jobs
-from gauntlet.harness.conformance.stages.clock import Clock
 from gauntlet.harness.conformance.stages.hunt import Hunt
 from gauntlet.harness.conformance.stages.jobs import Done, Job, Setup
 from gauntlet.harness.conformance.stages.replay_on_base import Base, Blame
 from gauntlet.harness.conformance.stages.result import Stage
+from gauntlet.harness.conformance.stages.time_budget_clock import Clock
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.faults.registry import known_faults
 from gauntlet.harness.hunt.draw import found_programs
@@ -50,7 +50,7 @@ from gauntlet.harness.targets.capabilities import FAILPOINTS, PROGRAMS
 from gauntlet.harness.targets.instrumented_etcd.build import can_build
 from gauntlet.harness.targets.instrumented_etcd.changed_code import Patch
 from gauntlet.harness.targets.instrumented_etcd.coverage import Coverage, Profile, find_covdata
-from gauntlet.harness.targets.local.upgrade_path import is_upgradable, previous_release
+from gauntlet.harness.targets.local.previous_release import is_upgradable, previous_release
 from gauntlet.harness.text.target_names import for_people
 from gauntlet.harness.tools.cache import ToolError
 from gauntlet.harness.tools.machine_load import cores

@@ -1,7 +1,8 @@
 """The audit of a cluster's replicated state: after each episode, after restarts, and at the end of a run.
 
 Rules:
-1. Every member gets the same requests (`member_requests`). The checks judge the responses, errors included.
+1. Every member gets the same requests (`member_state_queries`). The checks judge the responses, errors
+   included.
 2. It reads before it writes, because a write could hide what a member has lost.
 3. On a healed, quiet cluster each step is a liveness trial, so one that keeps failing is a finding. Under
    load the next fault may be the reason, and nothing follows from a failure.
@@ -18,7 +19,7 @@ from typing import Any, Final
 from gauntlet.api import errors
 from gauntlet.api.errors import RpcError
 from gauntlet.checkers.environment.effects import Effect, causes_of
-from gauntlet.harness.engine.audit.member_requests import Steps
+from gauntlet.harness.engine.audit.member_state_queries import Steps
 from gauntlet.harness.engine.liveness.service_probes import Service, Services
 from gauntlet.harness.engine.liveness.trial_clients import Trials
 from gauntlet.harness.tools.tasks import ended, raise_errors

@@ -16,7 +16,7 @@ from gauntlet.harness.analysis.planned_checks import planned_checks
 from gauntlet.harness.records.rundir import RunDirectory
 from gauntlet.harness.records.schema import faults_of
 from gauntlet.harness.report import write_report
-from gauntlet.harness.tools.python import python_command
+from gauntlet.harness.tools.safe_python_launch import python_command
 from gauntlet.harness.tools.spawn import Child, spawn
 
 NO_REPORT = "--no-report"

@@ -14,7 +14,7 @@ from gauntlet.harness.application.connection_faults import Gate
 from gauntlet.harness.client import EtcdClient
 from gauntlet.harness.confinement.guard import Guard
 from gauntlet.harness.confinement.guarded_channel import guarded
-from gauntlet.harness.engine.clients.client_as_application import GatedConnection, NamedHistory
+from gauntlet.harness.engine.clients.named_isolatable_client import GatedConnection, NamedHistory
 from gauntlet.harness.engine.clients.store_watch import StoreWatch
 from gauntlet.harness.engine.recorder import Recorder
 from gauntlet.harness.faults.fault import ROOT

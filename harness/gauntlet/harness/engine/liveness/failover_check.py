@@ -38,7 +38,7 @@ from gauntlet.harness.records.schema import QuorumTrial
 from gauntlet.harness.targets.base import examination_of
 from gauntlet.harness.targets.deadlines import ELECTION_SECONDS, deadlines_of
 from gauntlet.harness.targets.errors import TargetError
-from gauntlet.harness.targets.external.examination.member_status import listed_members
+from gauntlet.harness.targets.external.examination.query_member import listed_members
 from gauntlet.harness.targets.external.is_etcd import is_another_store
 from gauntlet.harness.targets.grpc_only_member import not_offered
 from gauntlet.harness.targets.health import NOT_PERMITTED

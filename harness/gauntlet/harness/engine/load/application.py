@@ -33,7 +33,7 @@ from gauntlet.harness.application.readiness import Readiness
 from gauntlet.harness.application.recovery import Recovery
 from gauntlet.harness.application.recovery_rules import Debts
 from gauntlet.harness.application.relay.server import Relay, Route
-from gauntlet.harness.application.trigger_context import Moments
+from gauntlet.harness.application.traffic_trigger_state import Moments
 from gauntlet.harness.engine.clients.store_watch import StoreWatch
 from gauntlet.harness.engine.load.services_used import Usage
 from gauntlet.harness.engine.planning.fault_choice import possible
@@ -48,7 +48,7 @@ from gauntlet.harness.targets.base import TargetError
 from gauntlet.harness.targets.links import Links
 from gauntlet.harness.targets.network.socket_owner import Address
 from gauntlet.harness.tools.tasks import ended, shielded
-from gauntlet.harness.transport.credentials import Credentials
+from gauntlet.harness.transport.load_credentials import Credentials
 from gauntlet.workloads.client import ALL, Client
 
 _LOOK_AGAIN = 0.05

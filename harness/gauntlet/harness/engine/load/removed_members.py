@@ -15,7 +15,7 @@ from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.engine.load.workloads import Load
 from gauntlet.harness.faults.observers.status_poller import MemberObserver, MemberView
 from gauntlet.harness.targets.base import Target, examination_of
-from gauntlet.harness.targets.external.examination.member_status import ASK_SECONDS
+from gauntlet.harness.targets.external.examination.query_member import ASK_SECONDS
 from gauntlet.harness.targets.private_state import state_of
 from gauntlet.harness.tools.tasks import shielded
 

@@ -32,7 +32,7 @@ from gauntlet.harness.faults.declaration import declaration_of
 from gauntlet.harness.faults.fault import observed_leader
 from gauntlet.harness.faults.injection.injector import Inject
 from gauntlet.harness.faults.kinds.process import until_it_serves
-from gauntlet.harness.faults.planning import episode_faults
+from gauntlet.harness.faults.planning import adapt_for_episode
 from gauntlet.harness.faults.planning.episode import FAIL, FOLLOWER, LEADER, OTHER, Episode, Fail, Trap
 from gauntlet.harness.faults.planning.plan_generator import PlannedFault
 from gauntlet.harness.records.schema import Played
@@ -196,7 +196,7 @@ class Episodes(Nemesis):
                 break
             seconds += self._patience(name)
             if kind and kind.only_holds:  # as a pause, which outlasts the trap
-                seconds += self._election * max(episode_faults.ELECTIONS)
+                seconds += self._election * max(adapt_for_episode.ELECTIONS)
         return seconds
 
     def _patience(self, action: str) -> float:
@@ -230,7 +230,7 @@ class Episodes(Nemesis):
             return self._beside(self._take(name, member))
         others = [other for other in self._members if other != member]
         members = [member, *self._random.sample(others, len(others))]
-        planned = episode_faults.aimed(kind, next(self._ids), members, self._random, self._election)
+        planned = adapt_for_episode.aimed(kind, next(self._ids), members, self._random, self._election)
         crashes = kind.takes_down and not kind.only_holds
         return inject(replace(planned, end=0.0) if at_once and crashes else planned, context)
 

@@ -13,7 +13,7 @@ from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.engine.live_run import LiveRun
 from gauntlet.harness.engine.nemesis.base import OVERTIME, Nemesis
 from gauntlet.harness.faults.fault import ROOT
-from gauntlet.harness.faults.injection.with_blocks import Blocks
+from gauntlet.harness.faults.injection.scenario_controlled_faults import Blocks
 from gauntlet.harness.targets.current_members import death_in, follow_membership
 from gauntlet.harness.tools.tasks import wait_until
 from gauntlet.workloads.client import Avoided, compare, put

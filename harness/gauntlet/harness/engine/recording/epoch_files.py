@@ -20,7 +20,7 @@ from gauntlet.harness.records.format_versions import LONG_RUN_FORMAT
 from gauntlet.harness.records.json_lines import COMPRESSED, LineWriter
 from gauntlet.harness.records.rundir import CARRIED, COMPLETE, EPOCH_OF, EPOCHS, RUNNING, RunDirectory
 from gauntlet.harness.records.schema import Members
-from gauntlet.harness.settings.instrumentation import delayed_sites
+from gauntlet.harness.settings.instrumented_etcd_environment import delayed_sites
 from gauntlet.harness.targets import Target
 from gauntlet.harness.text.redaction import redact_logs
 

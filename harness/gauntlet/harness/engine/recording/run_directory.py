@@ -15,7 +15,7 @@ from gauntlet.harness.engine.planning.fault_choice import requested_faults
 from gauntlet.harness.engine.planning.prepare import PreparedRun
 from gauntlet.harness.engine.progress import Stopped
 from gauntlet.harness.errors import HarnessError
-from gauntlet.harness.records.program_versions import versions
+from gauntlet.harness.records.harness_versions import versions
 from gauntlet.harness.records.rundir import (
     COMPLETE,
     FAILED,

@@ -14,7 +14,7 @@ from typing import Any
 from gauntlet.checkers.facts import Facts
 from gauntlet.harness.confinement.claim import Claim, claimed
 from gauntlet.harness.engine.audit.audit import Audit
-from gauntlet.harness.engine.audit.member_requests import Steps
+from gauntlet.harness.engine.audit.member_state_queries import Steps
 from gauntlet.harness.engine.clients.compaction_probe import CompactionProbe
 from gauntlet.harness.engine.clients.direct_connections import WATCH_SECONDS, Connections
 from gauntlet.harness.engine.clients.election_timeout import add_to_facts, election_timeout
@@ -22,9 +22,9 @@ from gauntlet.harness.engine.clients.pool import CONNECT_SECONDS, ClientPool
 from gauntlet.harness.engine.clients.resource_leaks import leftovers, levels
 from gauntlet.harness.engine.live_run import LiveRun
 from gauntlet.harness.engine.liveness.failover_check import FailoverWatch
-from gauntlet.harness.engine.liveness.observed_state import Observed
 from gauntlet.harness.engine.liveness.outage_probe import QuorumProbe, measures_outages
 from gauntlet.harness.engine.liveness.probe_writes import ServiceWrites
+from gauntlet.harness.engine.liveness.running_history_summary import Observed
 from gauntlet.harness.engine.liveness.trial_clients import Trials
 from gauntlet.harness.engine.load.application import Application
 from gauntlet.harness.engine.load.removed_members import follow_departures
@@ -40,10 +40,10 @@ from gauntlet.harness.faults.fault import FaultContext, RunContext
 from gauntlet.harness.faults.injection.schedule import Schedule
 from gauntlet.harness.faults.link_traffic_check import LinkUse
 from gauntlet.harness.faults.observers.outside_faults import OutsideFaults
-from gauntlet.harness.faults.observers.stalls import Stalls
 from gauntlet.harness.faults.observers.status_poller import MemberObserver
+from gauntlet.harness.faults.observers.unresponsive_members import Stalls
 from gauntlet.harness.known_bugs.matching import avoided_by_disks
-from gauntlet.harness.records.program_versions import versions
+from gauntlet.harness.records.harness_versions import versions
 from gauntlet.harness.records.schema import Examined
 from gauntlet.harness.settings.external_limits import probe_key
 from gauntlet.harness.targets.capabilities import PEER_NETWORK, PEER_PACKETS

@@ -25,9 +25,9 @@ from gauntlet.harness.records.schema import Examined
 from gauntlet.harness.targets.capabilities import PROCESS
 from gauntlet.harness.targets.deadlines import deadlines_of
 from gauntlet.harness.targets.errors import NotServing, TargetError
+from gauntlet.harness.targets.external.examination.examine_cluster import Survey, surveyed
 from gauntlet.harness.targets.external.examination.hashes import HASH_SECONDS, compare_hashes
-from gauntlet.harness.targets.external.examination.survey import Survey, surveyed
-from gauntlet.harness.targets.external.examination.voters import missing_voters
+from gauntlet.harness.targets.external.examination.voter_states import missing_voters
 from gauntlet.harness.targets.private_state import state_of
 from gauntlet.workloads.client import ALL
 

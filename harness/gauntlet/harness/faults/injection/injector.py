@@ -41,7 +41,7 @@ from gauntlet.harness.faults.fault import (
 )
 from gauntlet.harness.faults.injection.record import crashed_by, processes_of, record_of, words_of
 from gauntlet.harness.faults.injection.toxiproxy_restarts import Replacements
-from gauntlet.harness.faults.injector_interfaces import Clock, Writer
+from gauntlet.harness.faults.injector_dependencies import Clock, Writer
 from gauntlet.harness.faults.planning.plan_generator import FailoverFault, HeldFault, PlannedFault
 from gauntlet.harness.targets.deadlines import deadlines_of
 from gauntlet.harness.targets.errors import TargetError

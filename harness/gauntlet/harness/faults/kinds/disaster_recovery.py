@@ -41,7 +41,7 @@ from gauntlet.harness.faults.fault import (
 )
 from gauntlet.harness.faults.kinds.membership import Newcomer
 from gauntlet.harness.faults.kinds.process import until_it_responds, until_it_serves
-from gauntlet.harness.settings.backport_check import is_since
+from gauntlet.harness.settings.version_has_behavior import is_since
 from gauntlet.harness.targets.base import LOCAL_FILES, NotServing
 from gauntlet.harness.targets.deadlines import deadlines_of
 from gauntlet.harness.targets.links import PEER, with_spares

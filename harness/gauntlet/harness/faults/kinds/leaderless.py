@@ -23,7 +23,7 @@ from gauntlet.harness.targets.private_state import state_of
 
 if TYPE_CHECKING:
     from gauntlet.harness.client import Stream
-    from gauntlet.harness.targets.external.examination.member_status import Call
+    from gauntlet.harness.targets.external.examination.query_member import Call
 
 ELECTION_TIMEOUTS: Final = 6  # for which a stream may stay open; etcd ends it after three or four
 LOOK_SECONDS: Final = 0.2

@@ -40,7 +40,7 @@ from gauntlet.harness.targets.links import (
     peer_links_of,
 )
 from gauntlet.harness.tools.tasks import ended
-from gauntlet.harness.toxiproxy.toxics import DOWNSTREAM, UPSTREAM
+from gauntlet.harness.toxiproxy.toxic_schema import DOWNSTREAM, UPSTREAM
 
 PROBED = 2  # links that are asked something, before and after
 MEASURED = 0.5  # seconds for which traffic is counted before it is limited

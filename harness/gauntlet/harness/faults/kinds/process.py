@@ -18,7 +18,7 @@ from gauntlet.harness.faults.fault import Fault, FaultContext, Params, Refused, 
 from gauntlet.harness.targets.base import PROCESS, PROGRAMS, Member, NotServing, TargetError
 from gauntlet.harness.targets.deadlines import RESTART_SECONDS, deadlines_of
 from gauntlet.harness.targets.local.member_programs import release
-from gauntlet.harness.targets.local.upgrade_path import age_order
+from gauntlet.harness.targets.local.previous_release import age_order
 
 AGREED_SECONDS: Final = 60.0  # until the cluster can go back to an older release: it looks every four
 GRACE: Final = 10.0  # seconds for a member to end

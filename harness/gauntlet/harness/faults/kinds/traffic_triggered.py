@@ -33,7 +33,7 @@ if TYPE_CHECKING:
     from gauntlet.harness.application.connection_faults import Gate
     from gauntlet.harness.application.learned_activities import Habit
     from gauntlet.harness.application.process import Copy
-    from gauntlet.harness.application.trigger_context import Moments
+    from gauntlet.harness.application.traffic_trigger_state import Moments
 
 NEVER_AROSE: Final = "its moment never arose"  # begins a refusal
 SOON: Final = 1.5  # seconds for a moment that can be done without

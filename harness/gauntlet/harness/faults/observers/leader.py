@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from gauntlet.api.errors import RpcError
-from gauntlet.harness.faults.injector_interfaces import Clock, Writer
+from gauntlet.harness.faults.injector_dependencies import Clock, Writer
 from gauntlet.harness.targets.base import StatusClient
 
 if TYPE_CHECKING:

@@ -32,9 +32,9 @@ from typing import Any, Final, NamedTuple
 from gauntlet.api.errors import RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.checkers.environment.effects import OUTSIDE, Cause, Effect, causes_of
-from gauntlet.harness.faults.injector_interfaces import Clock, Writer
+from gauntlet.harness.faults.injector_dependencies import Clock, Writer
 from gauntlet.harness.targets.base import Target, examination_of
-from gauntlet.harness.targets.external.examination.member_status import (
+from gauntlet.harness.targets.external.examination.query_member import (
     ASK_SECONDS,
     StartTimes,
     is_disconnection,

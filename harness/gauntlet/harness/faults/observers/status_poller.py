@@ -16,11 +16,11 @@ from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from gauntlet.api.errors import Code, RpcError
 from gauntlet.api.messages import etcdserverpb as pb
-from gauntlet.harness.faults.injector_interfaces import Clock, Writer
+from gauntlet.harness.faults.injector_dependencies import Clock, Writer
 from gauntlet.harness.faults.observers.leader import LeaderObserver
 from gauntlet.harness.settings.external_limits import probe_key
 from gauntlet.harness.targets.base import StatusClient, Target, examination_of
-from gauntlet.harness.targets.external.examination.member_status import Call, Lookout, Sighting, sight
+from gauntlet.harness.targets.external.examination.query_member import Call, Lookout, Sighting, sight
 from gauntlet.harness.targets.external.is_etcd import is_another_store
 from gauntlet.harness.targets.grpc_only_member import not_offered
 from google.protobuf.message import Message

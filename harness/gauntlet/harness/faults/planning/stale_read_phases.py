@@ -32,7 +32,7 @@ from gauntlet.harness.faults.planning.plan_generator import (
     SharpenedPhase,
 )
 from gauntlet.harness.targets.links import Toxic
-from gauntlet.harness.toxiproxy.toxics import DOWNSTREAM, UPSTREAM
+from gauntlet.harness.toxiproxy.toxic_schema import DOWNSTREAM, UPSTREAM
 
 SECONDS: Final = 0.6  # of one phase
 DRAIN_SECONDS: Final = 0.05  # before it, in which the calls of the workloads end

@@ -19,9 +19,9 @@ from gauntlet.harness.faults.declaration import declares
 from gauntlet.harness.faults.fault import Fault, FaultContext, Params, Refused
 from gauntlet.harness.faults.kinds import network, process
 from gauntlet.harness.faults.shell import firewall
-from gauntlet.harness.faults.shell.connection import Shell
-from gauntlet.harness.faults.shell.find_member import Machine, Wanted, survey
+from gauntlet.harness.faults.shell.find_member_process import Machine, Wanted, survey
 from gauntlet.harness.faults.shell.heartbeat import Hold, Steps
+from gauntlet.harness.faults.shell.member_machine_shell import Shell
 from gauntlet.harness.faults.shell.placeholders import fill_shell, values_of
 from gauntlet.harness.records.examination import ListedMember
 from gauntlet.harness.targets.base import SHELL, TargetError, examination_of
@@ -112,7 +112,7 @@ class ShellFault(Fault):
         return await Shell.open(name, command, self.target.options.directory / f"shell-{name}.log")
 
     async def _survey(self, name: str, member: ListedMember) -> None:
-        from gauntlet.harness.targets.external.examination.member_status import (
+        from gauntlet.harness.targets.external.examination.query_member import (
             start_time,  # late, as in `start`
         )
 

@@ -12,7 +12,7 @@ import shlex
 from collections.abc import Iterable
 from typing import Final
 
-from gauntlet.harness.faults.shell.find_member import Address, Socket
+from gauntlet.harness.faults.shell.find_member_process import Address, Socket
 from gauntlet.harness.faults.shell.heartbeat import DEADLINE_SECONDS, Steps
 
 _COUNTED: Final = r"sed -n 's/.*packets \([1-9][0-9]*\).*/\1 packets dropped/p'"

@@ -23,8 +23,8 @@ from contextlib import suppress
 from typing import Final, NamedTuple
 
 from gauntlet.harness.errors import printable
-from gauntlet.harness.faults.shell.connection import MARK, OPEN_SECONDS, Reply, Shell, ShellLost
-from gauntlet.harness.faults.shell.find_member import SETUP
+from gauntlet.harness.faults.shell.find_member_process import SETUP
+from gauntlet.harness.faults.shell.member_machine_shell import MARK, OPEN_SECONDS, Reply, Shell, ShellLost
 from gauntlet.harness.targets.base import TargetError
 from gauntlet.harness.tools.tasks import ended
 

@@ -16,7 +16,7 @@ import shlex
 from collections.abc import Mapping
 from typing import Final
 
-from gauntlet.harness.faults.shell.connection import plain_word
+from gauntlet.harness.faults.shell.member_machine_shell import plain_word
 
 NAME: Final = "{name}"
 _PLACEHOLDER: Final = re.compile(r"\{(member|name|host|port)\}")

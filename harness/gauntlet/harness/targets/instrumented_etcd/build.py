@@ -16,8 +16,8 @@ from hashlib import sha256
 from pathlib import Path
 from typing import Final
 
-from gauntlet.harness.targets.instrumented_etcd import overlay
-from gauntlet.harness.tools.build import (
+from gauntlet.harness.targets.instrumented_etcd import go_stdlib_overlay
+from gauntlet.harness.tools.build_upstream_programs import (
     SERVER,
     Say,
     check_version,
@@ -109,7 +109,7 @@ class Build:
     def _key(self) -> str:
         if self.simulated and sys.platform != "linux":
             raise ToolError("real etcd in the simulator needs Linux")
-        files = [Path(overlay.__file__), *sorted(overlay.SOURCES.rglob("*.go"))]
+        files = [Path(go_stdlib_overlay.__file__), *sorted(go_stdlib_overlay.SOURCES.rglob("*.go"))]
         if root := self.checkout:
             for folder in (root, *folders_outside(root)):
                 files += sorted(
@@ -125,8 +125,8 @@ class Build:
         say(f"{self}: fetching the modules")
         path, began = folder / "etcd", time.monotonic()
         with self.module() as (go, flags), ThreadPoolExecutor(1) as pool:
-            if not overlay.fits(go.version):
-                newest = overlay.SUPPORTED[-1]
+            if not go_stdlib_overlay.fits(go.version):
+                newest = go_stdlib_overlay.SUPPORTED[-1]
                 say(f"{self}: trying {go.version}, which is untested; the newest tested Go is {newest}")
             say(f"{self}: building it once, which takes a minute or two")
             if self.coverage:
@@ -164,8 +164,8 @@ class Build:
         with tempfile.TemporaryDirectory(prefix="gauntlet-build-") as name:
             work = Path(name).resolve()
             go = Go(work, str(self))
-            for path in overlay.SOURCES.rglob("*.go"):  # without their modes: they may be read-only
-                copy = go.module / path.relative_to(overlay.SOURCES)
+            for path in go_stdlib_overlay.SOURCES.rglob("*.go"):  # without their modes: they may be read-only
+                copy = go.module / path.relative_to(go_stdlib_overlay.SOURCES)
                 copy.parent.mkdir(parents=True, exist_ok=True)
                 shutil.copyfile(path, copy)
             go("mod", "init", MODULE)
@@ -180,12 +180,14 @@ class Build:
             server = Path(go("list", "-m", "-f", "{{.Dir}}", SERVER).strip())
             ours = {"faketime": self.simulated, "etcd35": (server / "wal/wal.go").exists()}
             tags = "-tags=" + ",".join([*(tag for tag, applies in ours.items() if applies), *needed_tags(go)])
-            listed = go("list", tags, "-f", '{{.ImportPath}} {{join .GoFiles " "}}', *overlay.PACKAGES)
+            listed = go(
+                "list", tags, "-f", '{{.ImportPath}} {{join .GoFiles " "}}', *go_stdlib_overlay.PACKAGES
+            )
             files = {
                 package: [go.root / "src" / package / name for name in names]
                 for package, *names in map(str.split, listed.splitlines())
             }
-            index = overlay.write_overlay(files, self.simulated, work / "overlay")
+            index = go_stdlib_overlay.write_overlay(files, self.simulated, work / "overlay")
             yield go, ["-trimpath", "-buildvcs=false", "-gcflags=all=-dwarf=false", tags, f"-overlay={index}"]
 
 
@@ -203,12 +205,12 @@ class Go:
         self.version = ""
         self._program, self._settings = find_go(purpose), {"GOWORK": "off"}
         installed = self._version_in(Path("/"))
-        if overlay.fits(installed):
+        if go_stdlib_overlay.fits(installed):
             return
         if self._in(Path("/"), "env", "GOTOOLCHAIN").strip().endswith("auto"):
-            self._settings["GOTOOLCHAIN"] = f"go{overlay.SUPPORTED[-1]}.0+auto"
-        elif _series(installed) < _series(overlay.SUPPORTED[0]):
-            raise overlay.unsupported(installed)
+            self._settings["GOTOOLCHAIN"] = f"go{go_stdlib_overlay.SUPPORTED[-1]}.0+auto"
+        elif _series(installed) < _series(go_stdlib_overlay.SUPPORTED[0]):
+            raise go_stdlib_overlay.unsupported(installed)
 
     def __call__(self, *arguments: str) -> str:
         return self._in(self.module, *arguments)

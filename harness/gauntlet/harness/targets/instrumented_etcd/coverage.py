@@ -14,7 +14,7 @@ from typing import Final, NamedTuple
 
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.records.rundir import write_lines
-from gauntlet.harness.tools.build import find_go, run_go
+from gauntlet.harness.tools.build_upstream_programs import find_go, run_go
 
 PROFILE: Final = "coverage.out"
 SAVED_SECONDS: Final = 0.3  # after which a real process has saved its counters (hooks/realtime.go)

@@ -68,7 +68,7 @@ from gauntlet.harness.targets.local.member_programs import (
     successor,
 )
 from gauntlet.harness.targets.local.member_programs import program as program_named
-from gauntlet.harness.targets.local.startup_setting_conflicts import (
+from gauntlet.harness.targets.local.startup_log_diagnosis import (
     ListenerWatch,
     busy_port,
     busy_port_error,
@@ -81,7 +81,7 @@ from gauntlet.harness.targets.machine.data_files import (
     remove_data,
     shorten_data,
 )
-from gauntlet.harness.targets.machine.disk import missing_for_tracing
+from gauntlet.harness.targets.machine.strace_disk_faults import missing_for_tracing
 from gauntlet.harness.targets.network.packet_loss import missing_for_packet_loss
 from gauntlet.harness.targets.network.peer_switchboard_client import (
     OwnAddress,

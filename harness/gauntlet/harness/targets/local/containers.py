@@ -43,10 +43,10 @@ from gauntlet.harness.targets.base import (
     TargetSpecError,
 )
 from gauntlet.harness.targets.links import CLIENT, PEER, REPLACING
-from gauntlet.harness.targets.local.container_links import ContainerLinks
+from gauntlet.harness.targets.local.container_traffic_counts import ContainerLinks
 from gauntlet.harness.targets.local.member_flags import Launcher, without_planned_variables
 from gauntlet.harness.targets.local.member_programs import MemberPlan, as_spelled
-from gauntlet.harness.targets.local.startup_setting_conflicts import (
+from gauntlet.harness.targets.local.startup_log_diagnosis import (
     ListenerWatch,
     colliding_variable,
     collision_error,

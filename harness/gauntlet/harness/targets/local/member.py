@@ -15,7 +15,12 @@ from random import Random
 from typing import Protocol
 
 from gauntlet.harness.known_bugs.disk_bug_names import DAMAGED_LENGTH_BUG
-from gauntlet.harness.settings.instrumentation import COUNTERS, SWITCH, counters_file, delay_environment
+from gauntlet.harness.settings.instrumented_etcd_environment import (
+    COUNTERS,
+    SWITCH,
+    counters_file,
+    delay_environment,
+)
 from gauntlet.harness.targets.base import FEW_FILES, Member, TargetError, TargetOptions
 from gauntlet.harness.targets.failpoints import AT_START, PANIC, VARIABLE, Failpoints
 from gauntlet.harness.targets.local.member_flags import Launch
@@ -33,9 +38,9 @@ from gauntlet.harness.targets.machine.data_files import (
     log_of,
     tear_log,
 )
-from gauntlet.harness.targets.machine.disk import Disk as DiskTracer
 from gauntlet.harness.targets.machine.pause_intervals import Stops
-from gauntlet.harness.targets.machine.power import PowerFailure, SharedPowerDisk
+from gauntlet.harness.targets.machine.simultaneous_power_loss import PowerFailure, SharedPowerDisk
+from gauntlet.harness.targets.machine.strace_disk_faults import Disk as DiskTracer
 from gauntlet.harness.targets.member import avoids_bug
 from gauntlet.harness.targets.member_parts import (
     Clock,

@@ -8,7 +8,7 @@ Rules:
 4. Members of one machine that are given one address for HTTP or metrics each get a port of their own.
    So does one that is given `ANY_PORT`, because Gauntlet has to know where it listens.
 
-What a script or an image sets shows only in the member's log: see startup_setting_conflicts.py.
+What a script or an image sets shows only in the member's log: see startup_log_diagnosis.py.
 """
 
 from __future__ import annotations

@@ -25,10 +25,14 @@ from gauntlet.harness.settings.etcd_settings_parser import parse_flags
 from gauntlet.harness.settings.target_spec import FORMERLY_NEWEST, Kind, TargetSpec, Version
 from gauntlet.harness.targets.base import TargetError, TargetOptions, TargetSpecError
 from gauntlet.harness.targets.instrumented_etcd.build import Binary, Build, is_checkout
-from gauntlet.harness.tools.build import WITH_FAILPOINTS, check_version, install_with_failpoints
+from gauntlet.harness.tools.build_upstream_programs import (
+    WITH_FAILPOINTS,
+    check_version,
+    install_with_failpoints,
+)
 from gauntlet.harness.tools.cache import ToolError, cached
 from gauntlet.harness.tools.find import etcd_version, find_etcd, is_etcd, known_programs, on_this_architecture
-from gauntlet.harness.tools.python import python_command
+from gauntlet.harness.tools.safe_python_launch import python_command
 
 if TYPE_CHECKING:
     from gauntlet.harness.targets.local.certificates import Certificates

@@ -14,7 +14,7 @@ from typing import Any, NamedTuple
 
 from gauntlet.harness.tools.cache import ToolError
 from gauntlet.harness.tools.process_info import missing_for_inspecting
-from gauntlet.harness.tools.python import python_command
+from gauntlet.harness.tools.safe_python_launch import python_command
 from gauntlet.harness.tools.spawn import Child, spawn, tail
 
 Address = tuple[str, int]

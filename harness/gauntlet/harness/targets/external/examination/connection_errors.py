@@ -11,7 +11,7 @@ from contextlib import closing, suppress
 from typing import Final
 
 from gauntlet.harness.records.examination import Problem, Severity
-from gauntlet.harness.transport.credentials import SKIP_VERIFY
+from gauntlet.harness.transport.load_credentials import SKIP_VERIFY
 from gauntlet.harness.transport.tls import Tls
 
 SECONDS: Final = 2.0  # for each step

@@ -15,7 +15,7 @@ from gauntlet.api.errors import RpcError
 from gauntlet.harness.client import EtcdClient
 from gauntlet.harness.records.schema import Hashes
 from gauntlet.harness.targets.base import PATIENCE
-from gauntlet.harness.targets.external.examination.member_status import is_denial
+from gauntlet.harness.targets.external.examination.query_member import is_denial
 from msgspec.structs import replace
 
 HASH_SECONDS = 10.0  # in which all members must have caught up

@@ -9,8 +9,8 @@ snapshot at such an entry does not start again.
 Rules:
 
 1. Alarms are read from `Status`. The call `Alarm` is such an entry in etcd 3.5.3 and 3.5.4.
-2. `AuthStatus` is such an entry too in those releases, and most of 3.4 panics as it applies it. survey.py
-   decides whether it may be sent.
+2. `AuthStatus` is such an entry too in those releases, and most of 3.4 panics as it applies it.
+   examine_cluster.py decides whether it may be sent.
 3. In 3.5.3 every denied request is such an entry, at every member. So users and roles are read only after
    each member has shown, outside the log, that it would not deny them.
 """
@@ -26,7 +26,7 @@ from gauntlet.api import errors
 from gauntlet.api.errors import Code, RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.records.examination import State
-from gauntlet.harness.targets.external.examination.member_status import Call, is_denial
+from gauntlet.harness.targets.external.examination.query_member import Call, is_denial
 from gauntlet.harness.targets.grpc_only_member import not_offered
 from gauntlet.workloads.workload import together
 from google.protobuf.message import Message

@@ -8,7 +8,7 @@ from typing import Final
 from gauntlet.harness.records.examination import Examination, Severity, in_a_line
 from gauntlet.harness.targets.base import NotServing, Target, TargetError
 from gauntlet.harness.targets.external.examination import table
-from gauntlet.harness.targets.external.examination.survey import surveyed
+from gauntlet.harness.targets.external.examination.examine_cluster import surveyed
 from gauntlet.harness.targets.private_state import state_of
 from gauntlet.harness.tools.undo_commands import needing_repair
 

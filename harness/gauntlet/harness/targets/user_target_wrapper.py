@@ -11,8 +11,8 @@ from functools import partial
 from typing import Any
 
 from gauntlet.harness.errors import HarnessError
+from gauntlet.harness.settings.find_target_class import load_own_target
 from gauntlet.harness.settings.target_spec import TargetSpec
-from gauntlet.harness.settings.user_targets import load_own_target
 from gauntlet.harness.targets.base import Target, TargetOptions, connect_members
 from gauntlet.harness.targets.errors import TargetError, TargetSpecError
 from gauntlet.harness.targets.grpc_only_member import offers_all

@@ -19,7 +19,7 @@ from gauntlet.harness.analysis.member_logs import findings
 from gauntlet.harness.errors import RunFailed
 from gauntlet.harness.hunt.properties import states_of
 from gauntlet.harness.plan import Plan, describe_target
-from gauntlet.harness.plugin import scenario_failures, seeds_and_rerun
+from gauntlet.harness.plugin import debug_failed_scenario, seeds_and_rerun
 from gauntlet.harness.plugin.marks import why_unapplied
 from gauntlet.harness.plugin.seeds_and_rerun import Seeds
 from gauntlet.harness.plugin.summary import Line, Listed
@@ -27,7 +27,7 @@ from gauntlet.harness.records.pytest_attempts import FAILED, PAGE, PASSED, Recor
 from gauntlet.harness.records.rundir import RunDirectory
 from gauntlet.harness.records.schema import members_of
 from gauntlet.harness.report.properties import remark_on
-from gauntlet.harness.report.pytest_page import write_test
+from gauntlet.harness.report.single_test_page import write_test
 from gauntlet.harness.run import LAST_WORDS, RunResult
 from gauntlet.harness.settings.pytest_layers import file_of, for_test, is_strict, out_folder
 from gauntlet.harness.settings.pytest_options import expected_verdicts
@@ -102,7 +102,7 @@ class Attempt:
         self._runs.append(run)
 
     def debug(self, error: BaseException) -> None:
-        scenario_failures.debug(self.item, error)
+        debug_failed_scenario.debug(self.item, error)
 
     # What its fixtures ask.
 
@@ -250,8 +250,8 @@ class Attempt:
         if report.when == "call":
             self.look_for_crash()
         if (run := self._failed_run()) is not None:
-            self._steps = scenario_failures.last_steps(run, self._is_for_verdict)
-        lines = scenario_failures.for_the_terminal(self._steps, self.item.config)
+            self._steps = debug_failed_scenario.last_steps(run, self._is_for_verdict)
+        lines = debug_failed_scenario.for_the_terminal(self._steps, self.item.config)
         lines += self._where_to_go_on(self._write())
         if self.crash and self.crash.partition("\n")[0] not in self._failure:
             lines.insert(0, self.crash)
@@ -307,7 +307,7 @@ class Attempt:
         self.seeds.remember(self.item.config, self.name, self._outcome == FAILED)
         record = self._write()
         if record is not None and self.results and self._outcome == FAILED and not self._is_for_verdict:
-            scenario_failures.mark_as_failed(self.results[-1].directory, self._failure)
+            debug_failed_scenario.mark_as_failed(self.results[-1].directory, self._failure)
         return Listed(
             lines=self._summary_lines(),
             has_runs=bool(self._lines),

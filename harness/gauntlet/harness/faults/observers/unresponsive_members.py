@@ -12,9 +12,9 @@ from typing import Final
 
 from gauntlet.api.errors import RpcError
 from gauntlet.api.messages import etcdserverpb as pb
-from gauntlet.harness.faults.injector_interfaces import Clock, Writer
+from gauntlet.harness.faults.injector_dependencies import Clock, Writer
 from gauntlet.harness.targets.base import Target
-from gauntlet.harness.targets.external.examination.member_status import is_disconnection, is_silence
+from gauntlet.harness.targets.external.examination.query_member import is_disconnection, is_silence
 from gauntlet.harness.targets.private_state import state_of
 
 LEAST_SECONDS: Final = 1.0  # of a stall, unless the election timeout is shorter

@@ -62,7 +62,7 @@ class Table(Struct):
     seen: dict[str, set[str]] = {}  # the sites that the runs of each workload have reached
     aimed: int = 0  # episodes whose actions have hit a goroutine in its trap
     after: dict[str, str] = {}  # by site: the last file operation or send before it, when it was first seen
-    tallies: dict[str, Tally] = {}  # by a stimulus that the runs had (patch_reachability.py)
+    tallies: dict[str, Tally] = {}  # by a stimulus that the runs had (stimuli_reaching_patch.py)
 
     def stimulus(self, plan: Plan, name: str, at: str) -> Stimulus:
         return self.stimuli.setdefault(f"{role_in(plan, at)} {name}", Stimulus())

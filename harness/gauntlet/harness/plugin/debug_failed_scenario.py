@@ -17,7 +17,7 @@ from gauntlet.harness.records.schema import members_of
 from gauntlet.harness.report.chart_data import load_run
 from gauntlet.harness.report.html_report import write_report
 from gauntlet.harness.report.scenario_steps import as_lines, steps_of
-from gauntlet.harness.report.timeline import contradicting
+from gauntlet.harness.report.violation_timeline import contradicting
 
 STEPS: Final = 8
 _NO_FAILURES: Final = (  # they end a test that has not failed, so the debugger is not opened

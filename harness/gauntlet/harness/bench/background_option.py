@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 
 from gauntlet.api.errors import RpcError
 from gauntlet.harness.bench.background_activities import ACTIVITIES, Activity
-from gauntlet.harness.bench.fault_activity import FaultActivity, as_activity
+from gauntlet.harness.bench.background_fault import FaultActivity, as_activity
 from gauntlet.harness.bench.loads import LOADS, Lists
 from gauntlet.harness.bench.plan import BenchPlanError
 from gauntlet.harness.bench.setup_requests import concurrently

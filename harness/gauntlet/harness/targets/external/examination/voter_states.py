@@ -22,7 +22,7 @@ from typing import Final
 from gauntlet.harness.errors import printable
 from gauntlet.harness.records.examination import Examination, ListedMember, Problem, Severity, VoterState
 from gauntlet.harness.targets.base import Target
-from gauntlet.harness.targets.external.examination.member_status import Sighting, connected_members
+from gauntlet.harness.targets.external.examination.query_member import Sighting, connected_members
 
 _START_OR_REMOVE: Final = "start it or remove it, because the cluster now tolerates one failure fewer"
 

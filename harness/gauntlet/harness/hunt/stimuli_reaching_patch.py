@@ -23,7 +23,7 @@ from typing import Final
 
 from gauntlet.harness.faults.planning.episode import Episode
 from gauntlet.harness.hunt.attempt import Outcome
-from gauntlet.harness.hunt.episode_statistics import Table, Tally
+from gauntlet.harness.hunt.episode_coverage_feedback import Table, Tally
 from gauntlet.harness.hunt.site_names import functions_of
 from gauntlet.harness.targets.instrumented_etcd.changed_code import Distance, Patch
 from gauntlet.harness.targets.instrumented_etcd.coverage import Profile

@@ -5,8 +5,8 @@ Rules:
    has to serve again, and the records are written.
 2. A fault that could not heal under another that is in force is refused, because its block would never end.
 3. A fault that fails to start is healed before its error is raised.
-4. A member that the test has stopped (faults/kinds/stop_member.py) keeps the phase open. When no other
-   fault is left, those that run have to serve again, if they are a quorum.
+4. A member that the test has stopped (faults/kinds/scenario_stop_member.py) keeps the phase open. When no
+   other fault is left, those that run have to serve again, if they are a quorum.
 """
 
 from __future__ import annotations
@@ -22,8 +22,8 @@ from typing import Any, Self
 from gauntlet.harness.faults.declaration import is_built_in
 from gauntlet.harness.faults.fault import Fault, FaultContext, Refused, as_meant
 from gauntlet.harness.faults.injection.injector import Inject, Injector
-from gauntlet.harness.faults.injector_interfaces import Clock
-from gauntlet.harness.faults.kinds.stop_member import StopMember
+from gauntlet.harness.faults.injector_dependencies import Clock
+from gauntlet.harness.faults.kinds.scenario_stop_member import StopMember
 from gauntlet.harness.faults.planning.plan_generator import HeldFault
 from gauntlet.harness.faults.planning.request import FaultRequest
 from gauntlet.harness.targets.base import TargetError, wait_for_members

@@ -20,7 +20,7 @@ from random import Random
 from gauntlet.harness.targets.base import DiskCounts, TargetError
 from gauntlet.harness.targets.machine import strace_parser as trace
 from gauntlet.harness.targets.machine.clock import of_threads, stands
-from gauntlet.harness.targets.machine.power import PowerFailure
+from gauntlet.harness.targets.machine.simultaneous_power_loss import PowerFailure
 from gauntlet.harness.targets.machine.unsynced_file import LOST, in_words
 from gauntlet.harness.tools.process_info import missing_for_attaching, process_state
 from gauntlet.harness.tools.spawn import Child, launching, spawn

@@ -13,7 +13,7 @@ from gauntlet.checkers.explain.diagnosis import SYMPTOMS, Diagnosis
 from gauntlet.harness.errors import counted
 from gauntlet.harness.faults.kinds.traffic_triggered import NEVER_AROSE
 from gauntlet.harness.records.schema import FaultRecord, Members, Results
-from gauntlet.harness.settings.instrumentation import instrumentation
+from gauntlet.harness.settings.instrumented_etcd_environment import instrumentation
 from porcupine.search import Verdict
 
 Row = tuple[str, str]

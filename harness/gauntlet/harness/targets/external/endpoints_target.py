@@ -4,7 +4,7 @@ Gauntlet can break only its own clients' links. Other faults need the user's she
 (faults/command.py).
 
 Connections are encrypted where an address begins with `https://`, or where it has no scheme and
-credentials.py finds certificates.
+load_credentials.py finds certificates.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ from gauntlet.harness.tools.ports import PortPool
 from gauntlet.harness.tools.tasks import shielded
 from gauntlet.harness.toxiproxy.launch import OURS, ToxiproxyServer, start_toxiproxy
 from gauntlet.harness.toxiproxy.launch import check_spec as check_toxiproxy
-from gauntlet.harness.transport.credentials import NOT_VERIFIED, Credentials, verifies_members
+from gauntlet.harness.transport.load_credentials import NOT_VERIFIED, Credentials, verifies_members
 from gauntlet.harness.transport.tls import Tls
 
 if TYPE_CHECKING:

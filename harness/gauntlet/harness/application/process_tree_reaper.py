@@ -1,6 +1,6 @@
 """Runs one command and ends only when all of its processes have ended.
 
-    python -I -S supervisor.py PSUTIL_FOLDER PARENT_PID GRACE_SECONDS PROGRAM ARGUMENT...
+    python -I -S process_tree_reaper.py PSUTIL_FOLDER PARENT_PID GRACE_SECONDS PROGRAM ARGUMENT...
 
 - When the command exits, or on SIGTERM, all its processes get SIGTERM, and SIGKILL after the grace period.
 - On SIGHUP, or when the harness dies, they get SIGKILL at once.

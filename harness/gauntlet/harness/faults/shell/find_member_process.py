@@ -22,7 +22,7 @@ from urllib.parse import urlsplit
 
 from gauntlet.harness.errors import printable
 from gauntlet.harness.faults.fault import Refused
-from gauntlet.harness.faults.shell.connection import MARK, OPEN_SECONDS, Shell, plain_word
+from gauntlet.harness.faults.shell.member_machine_shell import MARK, OPEN_SECONDS, Shell, plain_word
 from gauntlet.harness.records.examination import ListedMember
 from gauntlet.harness.targets.base import TargetError
 

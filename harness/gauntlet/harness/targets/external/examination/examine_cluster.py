@@ -1,9 +1,9 @@
 """Examines an external cluster through the addresses that the user gave, and through no others.
 
 Each endpoint gets several connections, because a load balancer leads them to different members. Then every
-member that was reached is read a few more times, which gives its latency and its state (voters.py). The same
-connections then serve to compare those that claim one ID (duplicate_members.py), and the members
-(comparison.py).
+member that was reached is read a few more times, which gives its latency and its state (voter_states.py). The
+same connections then serve to compare those that claim one ID (duplicate_members.py), and the members
+(compare_members.py).
 """
 
 from __future__ import annotations
@@ -33,15 +33,15 @@ from gauntlet.harness.records.examination import (
 from gauntlet.harness.settings.target_spec import Version
 from gauntlet.harness.targets.base import Member, Target, examination_of
 from gauntlet.harness.targets.external.examination import duplicate_members
-from gauntlet.harness.targets.external.examination.comparison import compare_keys, compare_state
+from gauntlet.harness.targets.external.examination.compare_members import compare_keys, compare_state
 from gauntlet.harness.targets.external.examination.connection_errors import (
     CHECK_THE_SPELLING,
     why_unreachable,
 )
-from gauntlet.harness.targets.external.examination.member_status import Lookout, Sighting, is_denial
+from gauntlet.harness.targets.external.examination.query_member import Lookout, Sighting, is_denial
 from gauntlet.harness.targets.external.examination.replicated_state_reader import ALARM, StateReader
 from gauntlet.harness.targets.external.examination.storage import add_metrics, storage_problems
-from gauntlet.harness.targets.external.examination.voters import add_voter_states
+from gauntlet.harness.targets.external.examination.voter_states import add_voter_states
 from gauntlet.harness.targets.member import metrics_if_any
 from gauntlet.harness.targets.metrics import Metrics
 

@@ -4,7 +4,9 @@ Sent are the modules that a plan names as `module:Class`, and whatever their `im
 same folder. A package is sent with all of its `.py` files. Other files are never sent, since credentials may
 be among them; nor are Gauntlet, the standard library and the contents of `site-packages`.
 
-python -m gauntlet.harness.hunt.user_modules FOLDER PLAN DIRECTORY    `attempt`, with the modules in FOLDER
+python -m gauntlet.harness.hunt.send_user_modules FOLDER PLAN DIRECTORY
+
+runs `attempt` with the modules in FOLDER.
 """
 
 from __future__ import annotations

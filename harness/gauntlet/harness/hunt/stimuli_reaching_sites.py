@@ -21,7 +21,7 @@ from gauntlet.harness.engine.planning.unsuitable_faults import faults_in_vain, l
 from gauntlet.harness.faults import parse_faults
 from gauntlet.harness.faults.fault import MEMBERS, USERS
 from gauntlet.harness.faults.planning.episode import FOLLOWER, LEADER, ROLES
-from gauntlet.harness.hunt.episode_statistics import ALONE, Stimulus, Table, role_in
+from gauntlet.harness.hunt.episode_coverage_feedback import ALONE, Stimulus, Table, role_in
 from gauntlet.harness.hunt.site_names import is_of_metrics
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.settings.options import Options

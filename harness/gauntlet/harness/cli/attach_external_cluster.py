@@ -13,7 +13,7 @@ from gauntlet.harness.settings.project import ENDPOINTS_VARIABLE
 from gauntlet.harness.settings.target_spec import TargetSpec, endpoints_target
 
 if TYPE_CHECKING:
-    from gauntlet.harness.targets.external.endpoints import EndpointsTarget
+    from gauntlet.harness.targets.external.endpoints_target import EndpointsTarget
 
 
 def with_plain_addresses(_context: click.Context, _param: click.Parameter, text: str | None) -> str | None:
