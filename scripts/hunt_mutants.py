@@ -29,7 +29,7 @@ from gauntlet.harness.hunt.symptoms import Symptom
 from gauntlet.harness.hunt.workers import Workers
 from gauntlet.harness.plan import MUTANTS, Plan
 from gauntlet.harness.records.rundir import RUNS
-from gauntlet.harness.tools.tasks import ended
+from gauntlet.harness.tools.cancel_safe_asyncio import ended
 
 OF_TESTS = Path(__file__).resolve().parent.parent / "tests" / "mutants" / "one_member.py"
 CONTROL, CONTROL_SEEDS = "control", 20

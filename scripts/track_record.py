@@ -23,7 +23,7 @@ from pathlib import Path
 from gauntlet.checkers.codes import Code
 from gauntlet.checkers.explain.damage import Harm
 from gauntlet.harness.errors import HarnessError
-from gauntlet.harness.faults.planning.episode import Episode
+from gauntlet.harness.faults.planning.breakpoint_episode import Episode
 from gauntlet.harness.hunt.attempt import Outcome
 from gauntlet.harness.hunt.directory import HUNT, HuntDirectory, read_asked
 from gauntlet.harness.hunt.findings import counts

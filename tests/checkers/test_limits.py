@@ -30,9 +30,9 @@ from gauntlet.checkers.run import Run, ScenarioClients
 from gauntlet.checkers.service import silence
 from gauntlet.harness.analysis import liveness
 from gauntlet.harness.application.recovery_rules import Gravity
-from gauntlet.harness.engine.liveness.error_remedies import Remedies
+from gauntlet.harness.engine.liveness.clear_induced_errors import Remedies
 from gauntlet.harness.engine.liveness.post_fault_trials import Liveness
-from gauntlet.harness.engine.liveness.running_history_summary import Observed
+from gauntlet.harness.engine.liveness.state_for_audit import Observed
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.records.schema import QuorumTrial, Trial
 from gauntlet.harness.text.member_log import DAMAGED, RESTORED
@@ -816,13 +816,13 @@ EXCUSES: dict[str, Limits] = {
         )
     ],
     "engine/liveness/post_fault_trials.py _excuse 3": everywhere(errors.MEMBER_NOT_ENOUGH_STARTED),
-    "engine/liveness/error_remedies.py excuse 1": [
+    "engine/liveness/clear_induced_errors.py excuse 1": [
         *everywhere(
             errors.NO_SPACE, errors.REQUEST_TOO_MANY_REQUESTS, errors.PERMISSION_DENIED, alarm="NOSPACE"
         ),
         *everywhere(errors.CORRUPT, alarm="CORRUPT"),
     ],
-    "engine/liveness/error_remedies.py excuse 2": [
+    "engine/liveness/clear_induced_errors.py excuse 2": [
         Pair(
             lambda size: FULL_STORE(quota=SMALL_QUOTA, size=size),
             SMALL_QUOTA // 2,
@@ -831,7 +831,7 @@ EXCUSES: dict[str, Limits] = {
         ),
         Pair(lambda quota: FULL_STORE(quota=quota, size=quota), DEFAULT_QUOTA - 1, DEFAULT_QUOTA, REFUSED),
     ],
-    "engine/liveness/error_remedies.py excuse 3": [
+    "engine/liveness/clear_induced_errors.py excuse 3": [
         *everywhere(errors.UNHEALTHY, errors.NO_LEADER),
         *everywhere(errors.USER_EMPTY, errors.EMPTY_KEY, has_enabled_auth=True),
     ],

@@ -12,7 +12,7 @@ from gauntlet.checkers.service.silence import Promptness, lost_responses, stalle
 from gauntlet.harness.conformance.sequences.search import Search
 from gauntlet.harness.conformance.sequences.steps import Begin, End, Entry, Script, SwitchAuth
 from gauntlet.harness.engine.steps.final_checks import FinalChecks
-from gauntlet.harness.faults.kinds.leaderless import LOOK_SECONDS
+from gauntlet.harness.faults.kinds.require_leader_streams import LOOK_SECONDS
 from gauntlet.harness.known_bugs.symptoms import ABANDONED, NEXT_CANDIDATE, NEXT_WAITER, OBSERVED
 from gauntlet.harness.targets.authenticated_connection import UserConnection
 from gauntlet.harness.testing import Plan, Settings, run_once

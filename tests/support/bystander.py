@@ -11,7 +11,7 @@ from gauntlet.api.messages import authpb, services
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.targets import TargetOptions, create_target
 from gauntlet.harness.targets.links import PEER, Toxic
-from gauntlet.harness.tools.tasks import ended
+from gauntlet.harness.tools.cancel_safe_asyncio import ended
 from gauntlet.harness.toxiproxy.toxic_schema import DOWNSTREAM, UPSTREAM
 from gauntlet.workloads.client import PATHS
 

@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping, Sequence
 
-from gauntlet.harness.faults.planning.episode import ROLES, Episode
+from gauntlet.harness.faults.planning.breakpoint_episode import ROLES, Episode
 from gauntlet.harness.hunt.attempt import Outcome
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.records.schema import Played

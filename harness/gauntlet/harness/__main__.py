@@ -63,7 +63,7 @@ def _fail(error: Exception) -> int:
     import traceback
     from contextlib import suppress
 
-    from gauntlet.harness.tools.failure_exit_code import failure_code
+    from gauntlet.harness.tools.internal_error_exit import failure_code
 
     with suppress(Exception):  # standard error may be what has failed
         traceback.print_exception(error, chain=False)  # an earlier error may quote a password

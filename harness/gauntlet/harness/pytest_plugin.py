@@ -312,7 +312,7 @@ def pytest_make_collect_report(
         for mark in item.iter_markers() if isinstance(item, pytest.Item) else ():
             # Parametrized tests and the tests of a module share a mark.
             if mark.name in ("gauntlet", "gauntlet_expect") and not any(mark is other for other in seen):
-                from gauntlet.harness.plugin.marks import mistakes
+                from gauntlet.harness.plugin.mark_validation import mistakes
 
                 seen.append(mark)
                 wrong += [f"{item.nodeid}: {mistake}" for mistake in mistakes(mark)]

@@ -21,7 +21,7 @@ import msgspec
 from gauntlet.checkers.explain.diagnosis import Diagnosis
 from gauntlet.harness.analysis.diagnosis import diagnosis_in
 from gauntlet.harness.analysis.pipeline import Tell, judge, quietly
-from gauntlet.harness.analysis.properties import properties_of
+from gauntlet.harness.analysis.property_verdicts import properties_of
 from gauntlet.harness.analysis.unread_verdicts import Watched, note_seen
 from gauntlet.harness.engine.checking.after_exception import recording_until_an_error
 from gauntlet.harness.engine.epoch_loop import Soak
@@ -50,11 +50,11 @@ from gauntlet.harness.targets import Target
 from gauntlet.harness.targets.instrumented_etcd.coverage import collect
 from gauntlet.harness.targets.machine.data_files import remove_data
 from gauntlet.harness.text.line_wrapping import near
+from gauntlet.harness.tools.cancel_safe_asyncio import in_thread
 from gauntlet.harness.tools.signal_handler_exceptions import (
     cancelled_by_signal_errors,
     interrupted_by_signal_errors,
 )
-from gauntlet.harness.tools.tasks import in_thread
 from porcupine.gc_paused import gc_paused
 from porcupine.search import Verdict
 

@@ -53,7 +53,7 @@ from gauntlet.harness.plan import (
 )
 from gauntlet.harness.records.rundir import TEST_COMMAND, RunDirectory
 from gauntlet.harness.run import RunResult, conclude, default_directory, discard, record, tidy
-from gauntlet.harness.scenario.event_loop_drivers import Driver, driver_for
+from gauntlet.harness.scenario.event_loop_bridge import Driver, driver_for
 from gauntlet.harness.scenario.scenario import Scenario
 from gauntlet.harness.scenario.sync_and_async import Sync
 from gauntlet.harness.scenario.typed_keywords import RunOptions, ScenarioOptions
@@ -65,10 +65,10 @@ from gauntlet.harness.settings.resolve import from_code, resolve
 from gauntlet.harness.targets import MemberDied, Target
 from gauntlet.harness.targets.current_members import death_in, follow_membership, without_members_down
 from gauntlet.harness.targets.machine.data_files import remove_data
-from gauntlet.harness.targets.provision import can_replace
+from gauntlet.harness.targets.target_from_options import can_replace
 from gauntlet.harness.text.redaction import redact_logs
+from gauntlet.harness.tools.cancel_safe_asyncio import ended, run_until_interrupted, shielded
 from gauntlet.harness.tools.nestable_event_loop import Runner
-from gauntlet.harness.tools.tasks import ended, run_until_interrupted, shielded
 from porcupine.search import Verdict
 
 __all__ = [

@@ -8,10 +8,10 @@ from pathlib import Path
 import pytest
 from gauntlet.checkers.facts import DEFAULTS, UNLIMITED, Facts, MemberFacts
 from gauntlet.checkers.run import Run
-from gauntlet.harness.analysis.hidden_settings import advice_on_settings
 from gauntlet.harness.analysis.pipeline import judge
 from gauntlet.harness.analysis.reading import read_run
 from gauntlet.harness.analysis.run_checks import find_check
+from gauntlet.harness.analysis.unknown_settings_advice import advice_on_settings
 from gauntlet.harness.cli.terminal.result import body
 from gauntlet.harness.records import earlier_releases
 from gauntlet.harness.records.rundir import RunDirectoryError

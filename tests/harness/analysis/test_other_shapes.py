@@ -10,7 +10,7 @@ import pytest
 from gauntlet.checkers.history import read
 from gauntlet.checkers.registry import judge_one
 from gauntlet.checkers.traits import apply_traits
-from gauntlet.harness.analysis.properties import derive
+from gauntlet.harness.analysis.property_verdicts import derive
 from gauntlet.harness.cli.terminal.result import headline
 from gauntlet.harness.plan import SIMULATED
 from gauntlet.harness.records.rundir import RunDirectory

@@ -14,10 +14,10 @@ from gauntlet.checkers.properties import APPLICATION, MEANINGS, Property
 from gauntlet.checkers.registry import CHECKERS
 from gauntlet.harness.analysis.cluster_checks import MEMBER_CHECKS
 from gauntlet.harness.analysis.many_runs_verdict import brief_caveats
-from gauntlet.harness.analysis.properties import derive
+from gauntlet.harness.analysis.property_verdicts import derive
 from gauntlet.harness.cli import call
 from gauntlet.harness.cli.terminal.result import headline
-from gauntlet.harness.hunt.properties import PropertyCounts, linearizability_bugs
+from gauntlet.harness.hunt.property_result_counts import PropertyCounts, linearizability_bugs
 from gauntlet.harness.hunt.simulate import campaign
 from gauntlet.harness.plan import SIMULATED, PlanError
 from gauntlet.harness.records.property_results import UNREQUIRED

@@ -10,8 +10,8 @@ import time
 
 import pytest
 from gauntlet.harness.application import output, process
-from gauntlet.harness.application.connection_routes import Dialers
 from gauntlet.harness.application.output import Output, last_lines, read_output
+from gauntlet.harness.application.per_process_links import Dialers
 from gauntlet.harness.application.process import ApplicationError, Copy
 from gauntlet.harness.application.readiness import Readiness
 from gauntlet.harness.records.schema import Ending

@@ -7,7 +7,7 @@ import sys
 from contextlib import ExitStack, closing
 
 import pytest
-from gauntlet.harness.application.connection_routes import Dialers
+from gauntlet.harness.application.per_process_links import Dialers
 
 CLIENT = """
 import os, socket, sys

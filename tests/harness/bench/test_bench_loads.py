@@ -17,7 +17,7 @@ from gauntlet.harness.bench import workload_adapter as steps
 from gauntlet.harness.bench.generator_job import Job, Measured, histogram
 from gauntlet.harness.bench.loads import LOADS, PUT, RANGE, TXN, Load, Sizes
 from gauntlet.harness.bench.request_loops import Answer, Calls, Window
-from gauntlet.harness.bench.setup_requests import current_revision, write_keys
+from gauntlet.harness.bench.unmeasured_requests import current_revision, write_keys
 from gauntlet.workloads.workload import Workload, step
 from support.one_member import alone, run_member
 

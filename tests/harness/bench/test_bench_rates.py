@@ -13,7 +13,7 @@ from gauntlet.harness.bench.loads import Sizes
 from gauntlet.harness.bench.plan import BenchPlan
 from gauntlet.harness.bench.requested_rate_check import NOT_SUSTAINED, SUSTAINED, UNDECIDED, given_rates
 from gauntlet.harness.bench.results import CUT_SHORT, Kind, Results, Sample
-from gauntlet.harness.bench.setup_requests import current_revision
+from gauntlet.harness.bench.unmeasured_requests import current_revision
 from gauntlet.harness.cli.commands.bench import _with_rates
 from support.one_member import alone, run_member
 

@@ -15,8 +15,8 @@ from subprocess import PIPE, Popen
 import pytest
 from gauntlet.harness import cli
 from gauntlet.harness.bench.as_json import as_json
-from gauntlet.harness.bench.background_option import Span
 from gauntlet.harness.bench.baseline import WORSE, changes
+from gauntlet.harness.bench.beside_option import Span
 from gauntlet.harness.bench.cells import Cell, climb, in_order
 from gauntlet.harness.bench.generator_job import Job, encoded, histogram
 from gauntlet.harness.bench.generators import shares

@@ -385,7 +385,7 @@ def test_only_examine_takes_etcdctls_cluster(monkeypatch, capsys, line, store, t
         attached.append(target)
         raise HarnessError("stopped by the test")
 
-    monkeypatch.setattr("gauntlet.harness.targets.provision.attach", attach)
+    monkeypatch.setattr("gauntlet.harness.targets.target_from_options.attach", attach)
     monkeypatch.setenv(ENDPOINTS, "a.invalid:1,a.invalid:2")
     if store:
         Path("pyproject.toml").write_text(f'[tool.gauntlet]\nstore = "{store}"')

@@ -8,7 +8,7 @@ import pytest
 from gauntlet.harness.cli import call
 from gauntlet.harness.hunt.attempt import Outcome
 from gauntlet.harness.hunt.draw import drawn
-from gauntlet.harness.hunt.write_budget import Budget, Spent
+from gauntlet.harness.hunt.external_write_budget import Budget, Spent
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.records.rundir import read_lines
 from gauntlet.harness.settings.external_limits import MIB, Terms
@@ -45,7 +45,9 @@ def test_the_projects_file_makes_only_its_own_target_disposable(tmp_path, monkey
         '[tool.gauntlet]\ntarget = "endpoints:a:1"\ndisposable = true\nprefix = "/team/"'
     )
     monkeypatch.setattr("gauntlet.harness.cli.commands.run.execute", run := Mock())
-    monkeypatch.setattr("gauntlet.harness.targets.provision.attach", attach := Mock(side_effect=OSError))
+    monkeypatch.setattr(
+        "gauntlet.harness.targets.target_from_options.attach", attach := Mock(side_effect=OSError)
+    )
     for words in ("run", "run --target endpoints:b:1", "run --target endpoints:b:1 --disposable"):
         assert call(words.split()) == 0
     assert [each.args[0].disposable for each in run.call_args_list] == [True, False, True]

@@ -11,8 +11,8 @@ from unittest.mock import AsyncMock
 import pytest
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.messages import services
-from gauntlet.harness.confinement.guard import GRANT, Guard, OverBudget, Refused
 from gauntlet.harness.confinement.guarded_channel import admit_http, guarded
+from gauntlet.harness.confinement.request_allow_list import GRANT, Guard, OverBudget, Refused
 from gauntlet.harness.transport.gateway import as_json, gateway_path
 from gauntlet.workloads.client import PATHS, compare, get, put, txn
 

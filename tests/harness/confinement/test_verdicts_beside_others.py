@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.testing import ClusterUnderTest, Settings, run_once
-from gauntlet.harness.tools.tasks import ended
+from gauntlet.harness.tools.cancel_safe_asyncio import ended
 from support import tiers
 from support.bystander import PASSWORD, Bystander, leaks, real_etcd
 

@@ -8,7 +8,7 @@ from contextlib import closing
 from dataclasses import replace
 
 import pytest
-from gauntlet.harness.confinement.guard import Guard, Refused
+from gauntlet.harness.confinement.request_allow_list import Guard, Refused
 from gauntlet.harness.conformance import cases
 from gauntlet.harness.conformance.case import REGISTRY
 from gauntlet.harness.conformance.case_client import Place, Talk
@@ -18,7 +18,7 @@ from gauntlet.harness.settings.external_limits import new_run_prefix
 from gauntlet.harness.settings.options import Options
 from gauntlet.harness.settings.target_spec import Version
 from gauntlet.harness.targets.local.certificates import make_certificates
-from gauntlet.harness.targets.provision import provide
+from gauntlet.harness.targets.target_from_options import provide
 from gauntlet.harness.transport.http import request
 
 assert cases.__name__  # imported for what importing it does

@@ -8,7 +8,7 @@ import sys
 
 import pytest
 from gauntlet.api.messages import etcdserverpb as pb
-from gauntlet.harness.records.examination import Comparison, Difference, State
+from gauntlet.harness.records.external_cluster_status import Comparison, Difference, State
 from gauntlet.harness.targets.external.examination.compare_members import compare_state
 from gauntlet.harness.targets.external.examination.replicated_state_reader import ENABLED
 from gauntlet.harness.targets.member_parts import NewCluster

@@ -5,7 +5,7 @@ import ssl
 from contextlib import suppress
 
 import pytest
-from gauntlet.harness.records.examination import Severity
+from gauntlet.harness.records.external_cluster_status import Severity
 from gauntlet.harness.targets.external.examination import connection_errors
 from gauntlet.harness.transport.tls import Tls
 from support import free_port

@@ -11,7 +11,7 @@ from gauntlet.harness.analysis.caveats import reservations
 from gauntlet.harness.bench.results import Results
 from gauntlet.harness.confinement import cleanup
 from gauntlet.harness.confinement.run_marker import unmarked_runs
-from gauntlet.harness.records.examination import Endpoint, Examination, ListedMember, Responder
+from gauntlet.harness.records.external_cluster_status import Endpoint, Examination, ListedMember, Responder
 from gauntlet.harness.records.schema import Hashes, Members
 from gauntlet.harness.settings.external_limits import Terms
 from gauntlet.harness.targets import Member, TargetOptions, create_target
@@ -19,7 +19,7 @@ from gauntlet.harness.targets.external.examination import table
 from gauntlet.harness.targets.external.examination.examine_cluster import examine
 from gauntlet.harness.targets.external.examination.wait_until_usable import examine_until_serving
 from gauntlet.harness.targets.external.unrecorded_client import Session
-from gauntlet.harness.targets.provision import attach
+from gauntlet.harness.targets.target_from_options import attach
 from gauntlet.harness.tools.spawn import spawn
 from support import free_port
 from support.bystander import real_etcd

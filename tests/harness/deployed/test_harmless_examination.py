@@ -18,7 +18,13 @@ from gauntlet.harness.conformance import clusters
 from gauntlet.harness.conformance import profile_draft as drafting
 from gauntlet.harness.conformance.case import Case
 from gauntlet.harness.known_bugs.table import GRAVE, KNOWN_BUGS, LISTED_ON
-from gauntlet.harness.records.examination import Comparison, Endpoint, Examination, Responder, State
+from gauntlet.harness.records.external_cluster_status import (
+    Comparison,
+    Endpoint,
+    Examination,
+    Responder,
+    State,
+)
 from gauntlet.harness.settings.store_profile import read_profile
 from gauntlet.harness.targets import TargetOptions, create_target
 from gauntlet.harness.targets.external.examination.replicated_state_reader import DENIED

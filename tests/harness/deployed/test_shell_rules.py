@@ -21,7 +21,7 @@ from gauntlet.harness.faults.shell.find_member_process import Wanted, peer_urls,
 from gauntlet.harness.faults.shell.placeholders import fill_shell
 from gauntlet.harness.hunt.draw import commanded, drawn
 from gauntlet.harness.plan import NotPossible, Plan
-from gauntlet.harness.records.examination import Examination, ListedMember
+from gauntlet.harness.records.external_cluster_status import Examination, ListedMember
 from gauntlet.harness.records.schema import FaultRecord, Members
 from gauntlet.harness.targets import TargetError
 from gauntlet.harness.targets.external.examination import query_member

@@ -18,7 +18,7 @@ from gauntlet.harness.engine.recorder import RunClock
 from gauntlet.harness.faults import FaultContext, FaultPlan, LeaderObserver, Schedule
 from gauntlet.harness.faults.fault import ROOT
 from gauntlet.harness.targets import Target
-from gauntlet.harness.tools.tasks import ended
+from gauntlet.harness.tools.cancel_safe_asyncio import ended
 from gauntlet.harness.tools.undo_commands import Undo, notes_folder
 from gauntlet.workloads.client import Client
 

@@ -7,7 +7,7 @@ import pytest
 from gauntlet.harness.engine.planning import episode_validation
 from gauntlet.harness.engine.planning.prepare import prepare
 from gauntlet.harness.errors import HarnessError
-from gauntlet.harness.faults.planning.episode import FAIL, Episode
+from gauntlet.harness.faults.planning.breakpoint_episode import FAIL, Episode
 from gauntlet.harness.hunt.directory import TABLE, HuntDirectory
 from gauntlet.harness.hunt.draw import for_episodes, has_episodes
 from gauntlet.harness.hunt.episode_choice import Aim

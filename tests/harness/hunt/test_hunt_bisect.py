@@ -10,7 +10,7 @@ import pytest
 from gauntlet.harness.cli.commands.bisect import _conclusion
 from gauntlet.harness.cli.root import call
 from gauntlet.harness.errors import HarnessError
-from gauntlet.harness.faults.planning.episode import Episode
+from gauntlet.harness.faults.planning.breakpoint_episode import Episode
 from gauntlet.harness.hunt import try_other_etcd
 from gauntlet.harness.hunt.attempt import Outcome
 from gauntlet.harness.hunt.bisect import bisect, releases_in

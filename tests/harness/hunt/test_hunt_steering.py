@@ -8,7 +8,7 @@ from dataclasses import replace
 import pytest
 from gauntlet.harness.cli.commands import hunt as command
 from gauntlet.harness.engine.planning.prepare import prepare
-from gauntlet.harness.faults.planning.episode import Episode
+from gauntlet.harness.faults.planning.breakpoint_episode import Episode
 from gauntlet.harness.hunt.directory import HuntDirectory
 from gauntlet.harness.hunt.session import _plans
 from gauntlet.harness.targets.instrumented_etcd.call_graph import Function

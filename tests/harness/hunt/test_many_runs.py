@@ -13,7 +13,7 @@ from gauntlet.harness.hunt import session, summary
 from gauntlet.harness.hunt.attempt import Outcome
 from gauntlet.harness.hunt.directory import HuntDirectory
 from gauntlet.harness.hunt.findings import Findings, campaign_series, hunt_series
-from gauntlet.harness.hunt.properties import guarantees_of
+from gauntlet.harness.hunt.property_result_counts import guarantees_of
 from gauntlet.harness.plan import Plan
 from gauntlet.workloads import Workload, step
 from porcupine.search import Verdict

@@ -166,7 +166,7 @@ def test_no_child_outlives_a_killed_harness(child, tmp_path):
     script = f"""
 import asyncio, os, time
 from pathlib import Path
-from gauntlet.harness.tools.spawn_launcher import end_with
+from gauntlet.harness.tools.die_with_parent import end_with
 from gauntlet.harness.tools.spawn import spawn
 
 async def main():

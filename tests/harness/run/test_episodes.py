@@ -5,7 +5,7 @@ from dataclasses import replace
 
 import pytest
 from gauntlet.harness.cli.root import call
-from gauntlet.harness.faults.planning.episode import Episode
+from gauntlet.harness.faults.planning.breakpoint_episode import Episode
 from gauntlet.harness.hunt.attempt import attempt
 from gauntlet.harness.hunt.bug_report import write_report
 from gauntlet.harness.hunt.findings import Finding, Findings

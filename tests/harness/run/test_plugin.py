@@ -381,8 +381,9 @@ def test_sessions_without_a_cluster_load_nothing_else(pytester: pytest.Pytester)
         """
         import sys
 
-        PLUGIN = {"pytest_plugin", "runner", "runner.unseen", "settings", "settings.pytest_options"}
-        PLUGIN |= {"settings.option", "settings.options", "settings.validators"}
+        PLUGIN = {"pytest_plugin", "analysis", "analysis.unread_verdicts", "settings"}
+        PLUGIN |= {"settings.option_declaration", "settings.options", "settings.pytest_options"}
+        PLUGIN |= {"settings.validators"}
 
         def loaded():
             ours = {name for name in sys.modules if name.startswith("gauntlet.")} - {"gauntlet.harness"}

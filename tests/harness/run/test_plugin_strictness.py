@@ -6,7 +6,7 @@ from gauntlet.harness.plugin import (  # noqa: F401  # see below
     per_test_state,
     strictness,
 )
-from gauntlet.harness.plugin.marks import why_unapplied
+from gauntlet.harness.plugin.mark_validation import why_unapplied
 from gauntlet.harness.scenario.typed_keywords import RunOptions, ScenarioOptions
 from gauntlet.harness.settings.options import OPTIONS
 from gauntlet.harness.testing import ClusterUnderTest, Plan, Settings

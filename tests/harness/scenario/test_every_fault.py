@@ -11,7 +11,7 @@ from gauntlet.harness.plan import Plan
 from gauntlet.harness.records.rundir import read_lines
 from gauntlet.harness.records.schema import members_of
 from gauntlet.harness.scenario import RpcError, ScenarioError
-from gauntlet.harness.targets.provision import provide
+from gauntlet.harness.targets.target_from_options import provide
 from gauntlet.workloads.client import READS
 from support.docker_daemon import docker_daemon
 from support.needs import need

@@ -26,7 +26,7 @@ from gauntlet.harness.settings.external_limits import chosen_prefix
 from gauntlet.harness.settings.option_declaration import Scope
 from gauntlet.harness.settings.options import OPTIONS, names_in
 from gauntlet.harness.settings.pytest_options import PLAN_OPTIONS
-from gauntlet.harness.targets import TargetSpecError, provision
+from gauntlet.harness.targets import TargetSpecError, target_from_options
 from gauntlet.harness.targets.external.endpoints_target import EndpointsTarget
 from gauntlet.harness.targets.local.cluster import LocalCluster
 from gauntlet.harness.tools import watchdog
@@ -161,7 +161,7 @@ def seen(monkeypatch, tmp_path):
     def note_suite(*_, seed, profile, **__):
         of_the_run.update(seed=seed, profile=profile.api)
 
-    spy(provision, "target_options", lambda options, *_: provided.update(asdict(options)))
+    spy(target_from_options, "target_options", lambda options, *_: provided.update(asdict(options)))
     spy(runner, "run_suite", note_suite)
     spy(conftest, "Bench", lambda *given: note_suite(seed=given[3], profile=given[5]))
     spy(

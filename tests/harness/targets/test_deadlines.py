@@ -4,7 +4,7 @@ import pytest
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.targets.deadlines import deadlines_of
 from gauntlet.harness.targets.private_state import state_of
-from gauntlet.harness.targets.provision import provide
+from gauntlet.harness.targets.target_from_options import provide
 
 
 @pytest.mark.parametrize(

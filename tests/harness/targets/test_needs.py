@@ -13,7 +13,7 @@ from gauntlet.harness.faults import known_faults
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.settings.options import Options
 from gauntlet.harness.targets.needs import Needs
-from gauntlet.harness.targets.provision import lacks, provide
+from gauntlet.harness.targets.target_from_options import lacks, provide
 from gauntlet.harness.testing import ClusterUnderTest, Settings, SharedCluster, UnmetNeedWarning, run_once
 from gauntlet.workloads.register import Register
 from gauntlet.workloads.registry import BUILT_IN

@@ -13,7 +13,7 @@ from gauntlet.harness.targets.base import TargetOptions
 from gauntlet.harness.targets.local.cluster import LocalCluster, LocalMember
 from gauntlet.harness.targets.local.member_programs import MemberPlan, Reference
 from gauntlet.harness.targets.network.peer_switchboard_client import SwitchboardClient
-from gauntlet.harness.tools.tasks import shielded
+from gauntlet.harness.tools.cancel_safe_asyncio import shielded
 
 Run = Callable[[Coroutine[Any, Any, None]], None]
 

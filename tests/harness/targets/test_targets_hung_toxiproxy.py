@@ -13,7 +13,7 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
-from gauntlet.harness.application.connection_routes import own_links
+from gauntlet.harness.application.per_process_links import own_links
 from gauntlet.harness.targets.links import CLIENT, PEER, SWALLOW_DOWN, Link, Links, Toxic, links_through
 from gauntlet.harness.tools.ports import PortPool
 from gauntlet.harness.tools.spawn import Child

@@ -5,7 +5,7 @@ import threading
 import time
 
 import pytest
-from gauntlet.harness.tools.tasks import in_thread
+from gauntlet.harness.tools.cancel_safe_asyncio import in_thread
 
 
 def test_it_gives_the_result_or_the_error():

@@ -14,7 +14,7 @@ from pathlib import Path
 
 import psutil
 import pytest
-from gauntlet.harness.tools import spawn_launcher
+from gauntlet.harness.tools import die_with_parent
 from gauntlet.harness.tools.ports import PortPool
 from gauntlet.harness.tools.spawn import spawn, tail
 from support import until, wait_until
@@ -216,7 +216,7 @@ def test_without_pidfd_an_exit_is_seen_after_all_tasks_were_cancelled(tmp_path, 
 
 @pytest.mark.needs("strace")
 def test_a_child_names_the_harness_as_its_tracer():
-    launch = f"exec {sys.executable} -I {spawn_launcher.__file__} $PPID 0 /bin/true"
+    launch = f"exec {sys.executable} -I {die_with_parent.__file__} $PPID 0 /bin/true"
     command = [shutil.which("strace"), "-e", "trace=prctl", "sh", "-c", launch]
     with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as parent:
         assert f"PR_SET_PTRACER, {parent.pid}" in parent.stderr.read()

@@ -9,7 +9,7 @@ from collections.abc import Iterator, Sequence
 
 from gauntlet.checkers.environment.effects import OUTSIDE
 from gauntlet.harness.errors import counted, printable
-from gauntlet.harness.records.examination import (
+from gauntlet.harness.records.external_cluster_status import (
     SLOW_DISK_REMEDY,
     UNSEEN_VOTERS,
     Examination,

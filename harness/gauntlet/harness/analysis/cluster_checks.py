@@ -13,9 +13,9 @@ from gauntlet.harness.analysis.liveness import check_liveness
 from gauntlet.harness.analysis.member_logs import check_logs
 from gauntlet.harness.analysis.run_context import Cluster
 from gauntlet.harness.faults.kinds.traffic_triggered import NEVER_AROSE
-from gauntlet.harness.faults.planning.episode import TRAP
+from gauntlet.harness.faults.planning.breakpoint_episode import TRAP
 from gauntlet.harness.records import earlier_releases
-from gauntlet.harness.records.examination import Comparison, Examination
+from gauntlet.harness.records.external_cluster_status import Comparison, Examination
 from gauntlet.harness.records.schema import Examined, FaultRecord, Hashes
 from gauntlet.harness.settings.external_limits import in_mib
 from msgspec import to_builtins

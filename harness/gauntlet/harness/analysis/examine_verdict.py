@@ -8,7 +8,13 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from gauntlet.harness.known_bugs.table import GRAVE
-from gauntlet.harness.records.examination import Comparison, Examination, Severity, State, in_a_line
+from gauntlet.harness.records.external_cluster_status import (
+    Comparison,
+    Examination,
+    Severity,
+    State,
+    in_a_line,
+)
 from gauntlet.harness.targets.base import Target, TargetError
 from gauntlet.harness.targets.external.endpoints_target import describe_members
 from gauntlet.harness.targets.external.examination.examine_cluster import (

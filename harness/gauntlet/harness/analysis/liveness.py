@@ -20,8 +20,8 @@ from gauntlet.checkers.service.silence import (
 from gauntlet.checkers.verdict import CheckResult, UnknownCause
 from gauntlet.harness.analysis.run_context import Cluster
 from gauntlet.harness.errors import printable
-from gauntlet.harness.faults.kinds.leaderless import ELECTION_TIMEOUTS, ENDED, OPEN
-from gauntlet.harness.records.examination import Examination, VoterState
+from gauntlet.harness.faults.kinds.require_leader_streams import ELECTION_TIMEOUTS, ENDED, OPEN
+from gauntlet.harness.records.external_cluster_status import Examination, VoterState
 from gauntlet.harness.records.schema import EARLIER_SPEED, FaultRecord, QuorumTrial, Trial
 from msgspec import to_builtins
 

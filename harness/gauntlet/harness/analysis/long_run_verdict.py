@@ -13,7 +13,7 @@ from gauntlet.checkers.verdict import EXIT_CODES, CheckResult
 from gauntlet.harness.analysis.caveats import reservations
 from gauntlet.harness.analysis.disruption_counts import in_total
 from gauntlet.harness.analysis.epoch_totals import added_up
-from gauntlet.harness.analysis.properties import Properties, derive
+from gauntlet.harness.analysis.property_verdicts import Properties, derive
 from gauntlet.harness.analysis.requested_faults import account
 from gauntlet.harness.analysis.shortest_detectable_race import of_epochs
 from gauntlet.harness.errors import counted

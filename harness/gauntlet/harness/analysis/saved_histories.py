@@ -422,7 +422,7 @@ def _properties(saved: Saved, checks: Sequence[CheckResult]) -> dict[str, Proper
     is_of_the_store = saved.model in (AS_RUN, "etcd", BY_VALUES) or any(check.known_bugs for check in checks)
     if saved.loaded is not None or not is_of_the_store:
         return {}
-    from gauntlet.harness.analysis.properties import derive
+    from gauntlet.harness.analysis.property_verdicts import derive
 
     return derive(checks, required=saved.require)
 
@@ -435,7 +435,7 @@ def _deciding(
     Adds an unknown result if the history has not tested a required property, such as linearizability, unless
     that property belongs to checks that were not run here.
     """
-    from gauntlet.harness.analysis.properties import NOT_CHECKED
+    from gauntlet.harness.analysis.property_verdicts import NOT_CHECKED
     from gauntlet.harness.analysis.verdict import as_required, untested
 
     deciding = as_required(checks, saved.require)

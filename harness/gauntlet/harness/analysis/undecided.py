@@ -24,7 +24,7 @@ from gauntlet.harness.analysis.verdict import untested
 from gauntlet.harness.errors import counted
 from gauntlet.harness.faults.command import Command
 from gauntlet.harness.plan import NO_WORKLOAD, Plan
-from gauntlet.harness.records.examination import SLOW_DISK_REMEDY
+from gauntlet.harness.records.external_cluster_status import SLOW_DISK_REMEDY
 from gauntlet.harness.records.schema import ANY_CALL, Members, Results, Undecided
 from gauntlet.harness.settings.external_limits import DISPOSABLE, MIB
 from gauntlet.harness.settings.options import Options

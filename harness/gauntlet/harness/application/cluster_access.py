@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager, closing
 from dataclasses import dataclass
 
-from gauntlet.harness.application.connection_routes import HOST
+from gauntlet.harness.application.per_process_links import HOST
 from gauntlet.harness.application.process import ENDPOINTS
 from gauntlet.harness.targets.base import Member, Target
 from gauntlet.harness.targets.network.socket_owner import Address

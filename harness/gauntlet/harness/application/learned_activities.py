@@ -21,7 +21,7 @@ from gauntlet.checkers.codes import Code
 from gauntlet.checkers.etcd.calls import FROM_KEY, data
 from gauntlet.checkers.etcd.requests import within
 from gauntlet.checkers.etcd.words import text
-from gauntlet.harness.application.retry_loops import RetryLoops
+from gauntlet.harness.application.futile_retry_detection import RetryLoops
 
 Line = Mapping[str, Any]
 SECOND: Final = 10**9

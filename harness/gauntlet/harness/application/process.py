@@ -16,9 +16,9 @@ from gauntlet.harness.application import process_tree_reaper
 from gauntlet.harness.application.output import Output
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.records.schema import Ending, Exit
+from gauntlet.harness.tools.cancel_safe_asyncio import shielded
 from gauntlet.harness.tools.process_info import missing_for_inspecting
 from gauntlet.harness.tools.safe_python_launch import python_command
-from gauntlet.harness.tools.tasks import shielded
 
 GRACE_SECONDS: Final = 5.0  # between SIGTERM and SIGKILL
 _KILL_SECONDS: Final = 10.0  # only a process of another user survives that long

@@ -20,7 +20,7 @@ from gauntlet.api.wire.client_connection import ClientStream
 from gauntlet.api.wire.http2_client import Http2Channel
 from gauntlet.harness.bench.channel import Dialer
 from gauntlet.harness.bench.loads import GRANT, PUT, RANGE, Described, Sizes, open_watches
-from gauntlet.harness.bench.setup_requests import (
+from gauntlet.harness.bench.unmeasured_requests import (
     LONGEST,
     concurrently,
     current_revision,
@@ -29,7 +29,7 @@ from gauntlet.harness.bench.setup_requests import (
 )
 from gauntlet.harness.targets import Member, Target
 from gauntlet.harness.targets.needs import Needs
-from gauntlet.harness.tools.tasks import ended
+from gauntlet.harness.tools.cancel_safe_asyncio import ended
 
 COMPACT: Final = "/etcdserverpb.KV/Compact"
 DEFRAGMENT: Final = "/etcdserverpb.Maintenance/Defragment"

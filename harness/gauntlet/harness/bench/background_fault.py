@@ -20,7 +20,7 @@ from gauntlet.harness.targets import Target
 from gauntlet.harness.targets.capabilities import FAILPOINTS
 from gauntlet.harness.targets.deadlines import deadlines_of
 from gauntlet.harness.targets.external.unrecorded_client import CALL_SECONDS
-from gauntlet.harness.tools.tasks import ended
+from gauntlet.harness.tools.cancel_safe_asyncio import ended
 from gauntlet.workloads.client import Client
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from gauntlet.harness.bench.background_option import Companion
+from gauntlet.harness.bench.beside_option import Companion
 from gauntlet.harness.bench.cells import MOST_UNITS, units_of
 from gauntlet.harness.bench.generator_job import Job
 from gauntlet.harness.bench.generators import Load

@@ -17,7 +17,7 @@ from itertools import pairwise, product
 from statistics import median
 from typing import Any, Final, NamedTuple
 
-from gauntlet.harness.bench.background_option import NAMED_LOADS
+from gauntlet.harness.bench.beside_option import NAMED_LOADS
 from gauntlet.harness.bench.cells import Cell, parts_of
 from gauntlet.harness.bench.confidence_intervals import (
     LEAST_ROUNDS,

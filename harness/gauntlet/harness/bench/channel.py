@@ -17,9 +17,9 @@ from gauntlet.api.wire.client_connection import ClientStream, Metadata
 from gauntlet.api.wire.http2_client import Http2Channel
 from gauntlet.harness.bench.loads import RANGE, SETUP_SECONDS
 from gauntlet.harness.bench.request_loops import Answer
-from gauntlet.harness.confinement.guard import Guard
+from gauntlet.harness.confinement.request_allow_list import Guard
 from gauntlet.harness.settings.external_limits import PREFIX, probe_key
-from gauntlet.harness.tools.tasks import ended
+from gauntlet.harness.tools.cancel_safe_asyncio import ended
 from gauntlet.harness.transport.tls import Tls
 from gauntlet.workloads.client import OLD_TOKEN
 

@@ -15,8 +15,8 @@ from gauntlet.harness.bench.histogram import LONGEST_US, Histogram
 from gauntlet.harness.bench.loads import Sizes
 from gauntlet.harness.bench.pausable_clock import Clock
 from gauntlet.harness.bench.request_loops import Tally, Window
-from gauntlet.harness.confinement.guard import Guard
-from gauntlet.harness.tools.tasks import ended, readable
+from gauntlet.harness.confinement.request_allow_list import Guard
+from gauntlet.harness.tools.cancel_safe_asyncio import ended, readable
 from gauntlet.harness.transport.tls import Tls
 
 GRACE: Final = 5.0  # seconds that answers may still come after the end

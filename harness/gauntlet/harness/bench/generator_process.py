@@ -32,7 +32,7 @@ from gauntlet.harness.bench.generator_job import Job, Measured, measured, run_ca
 from gauntlet.harness.bench.loads import BUILT_IN
 from gauntlet.harness.bench.pausable_clock import Clock
 from gauntlet.harness.bench.request_loops import Loop, Window
-from gauntlet.harness.confinement.guard import Refused
+from gauntlet.harness.confinement.request_allow_list import Refused
 from gauntlet.harness.engine.exception_summary import in_a_line, in_an_extension
 
 FEW: Final = 500  # connections that `select` can wait for, which measures in microseconds; epoll does not

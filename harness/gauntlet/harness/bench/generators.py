@@ -22,9 +22,9 @@ from gauntlet.harness.bench.loads import SETUP_SECONDS, writes
 from gauntlet.harness.bench.pausable_clock import Clock
 from gauntlet.harness.bench.request_loops import Window
 from gauntlet.harness.errors import HarnessError
+from gauntlet.harness.tools.cancel_safe_asyncio import ended, readable, shielded
 from gauntlet.harness.tools.safe_python_launch import python_command
 from gauntlet.harness.tools.spawn import spawn, tail
-from gauntlet.harness.tools.tasks import ended, readable, shielded
 
 MODULE: Final = "gauntlet.harness.bench.generator_process"
 WARM_UP: Final = 0.2  # of the time that counts, before it

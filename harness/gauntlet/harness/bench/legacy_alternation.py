@@ -17,7 +17,7 @@ from typing import Final
 
 import psutil
 from gauntlet.harness.bench.pausable_clock import Clock
-from gauntlet.harness.tools.tasks import ended, raise_errors
+from gauntlet.harness.tools.cancel_safe_asyncio import ended, raise_errors
 
 SHORTEST_TURN: Final = 0.2  # seconds; etcd commits its database every 0.1
 RESPONSES_PER_TURN: Final = 20

@@ -14,7 +14,7 @@ from gauntlet.api.errors import RpcError
 from gauntlet.harness.bench.alternating_turns import Turns
 from gauntlet.harness.bench.background_activities import Scene
 from gauntlet.harness.bench.background_loads import duration_of, job_beside
-from gauntlet.harness.bench.background_option import (
+from gauntlet.harness.bench.beside_option import (
     Progress,
     Span,
     activities_of,
@@ -22,12 +22,12 @@ from gauntlet.harness.bench.background_option import (
     run_activities,
 )
 from gauntlet.harness.bench.cells import KEEPS_UP, Cell, Part, climb, members, units_of, varied
-from gauntlet.harness.bench.cluster import BenchCluster, Say, needs_of, writing_cells
 from gauntlet.harness.bench.generator_job import Job
 from gauntlet.harness.bench.generators import OPEN_END, Generators, Load
 from gauntlet.harness.bench.legacy_alternation import Participant
 from gauntlet.harness.bench.operation_durations import TIMED, Timed
 from gauntlet.harness.bench.plan import AUTO, LEADER, BenchPlan
+from gauntlet.harness.bench.prepare_cluster import BenchCluster, Say, needs_of, writing_cells
 from gauntlet.harness.bench.resource_meter import SETTLE_SECONDS, cpu_seconds, settle
 from gauntlet.harness.bench.results import CUT_SHORT, Kind, Sample
 from gauntlet.harness.bench.sample_figures import (
@@ -37,14 +37,14 @@ from gauntlet.harness.bench.sample_figures import (
     load_figures,
     timeline_of,
 )
-from gauntlet.harness.bench.setup_requests import response_seconds
+from gauntlet.harness.bench.unmeasured_requests import response_seconds
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.settings.target_spec import TargetSpec
 from gauntlet.harness.targets import Member, TargetSpecError
 from gauntlet.harness.targets.links import CLIENT
 from gauntlet.harness.text.target_names import for_people
+from gauntlet.harness.tools.cancel_safe_asyncio import ended, raise_errors
 from gauntlet.harness.tools.process_info import process_tree
-from gauntlet.harness.tools.tasks import ended, raise_errors
 
 HOPS: Final = 4  # of a write and its response
 BYSTANDER_RATE: Final = 350.0  # reads a second

@@ -17,7 +17,7 @@ from gauntlet.harness.bench import background_activities
 from gauntlet.harness.bench.background_activities import Activity, Scene
 from gauntlet.harness.bench.loads import PUT, Described
 from gauntlet.harness.bench.resource_meter import Cost, forget_peak, process_cost
-from gauntlet.harness.bench.setup_requests import LONGEST, send_all, snapshot
+from gauntlet.harness.bench.unmeasured_requests import LONGEST, send_all, snapshot
 from gauntlet.harness.targets import PROCESS, Target, TargetError
 from gauntlet.harness.targets.base import LOCAL_FILES
 from gauntlet.harness.targets.deadlines import deadlines_of

@@ -30,7 +30,7 @@ from typing import Final, Protocol
 
 from gauntlet.api.errors import RpcError
 from gauntlet.harness.bench.histogram import LONGEST_US
-from gauntlet.harness.confinement.guard import OverBudget
+from gauntlet.harness.confinement.request_allow_list import OverBudget
 
 REST: Final = 0.1
 NEVER: Final = LONGEST_US / 1e6  # seconds

@@ -20,7 +20,7 @@ from struct import error as StructError
 from typing import Annotated, Any, Final, NamedTuple, Self
 
 import msgspec
-from gauntlet.harness.bench.background_option import Span
+from gauntlet.harness.bench.beside_option import Span
 from gauntlet.harness.bench.cells import KEEPS_UP, Cell, members
 from gauntlet.harness.bench.confidence_intervals import WIDEST, Spread, cost_error_rate, error_rate, paired
 from gauntlet.harness.bench.generator_job import histogram

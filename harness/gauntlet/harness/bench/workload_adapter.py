@@ -26,7 +26,7 @@ from gauntlet.harness.bench.request_loops import NO_RESPONSE, NOT_SENT, Tally, W
 from gauntlet.harness.client import EtcdClient
 from gauntlet.harness.confinement.guarded_channel import guarded
 from gauntlet.harness.settings.external_limits import PREFIX, probe_key
-from gauntlet.harness.tools.tasks import ended, raise_errors, until_one_fails, wait_until
+from gauntlet.harness.tools.cancel_safe_asyncio import ended, raise_errors, until_one_fails, wait_until
 from gauntlet.harness.transport.channel import wire_channel
 from gauntlet.workloads.client import Client
 from gauntlet.workloads.logins import Logins

@@ -33,7 +33,7 @@ def attach_to(command: str, values: dict[str, str]) -> EndpointsTarget:
     The cluster is named by the command line or the project's settings, or else by the environment variable of
     the command's --target, if it has one.
     """
-    from gauntlet.harness.targets.provision import attach
+    from gauntlet.harness.targets.target_from_options import attach
 
     given = settings.typed(values)
     resolved = settings.resolve_command(given)

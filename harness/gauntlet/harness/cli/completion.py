@@ -97,7 +97,7 @@ def loads(incomplete: str) -> Words:
 def activities(incomplete: str) -> Words:
     """Returns the loads, activities and faults that can follow the last comma or plus sign."""
     from gauntlet.harness.bench.background_activities import ACTIVITIES
-    from gauntlet.harness.bench.background_option import NAMED_LOADS
+    from gauntlet.harness.bench.beside_option import NAMED_LOADS
     from gauntlet.harness.bench.loads import LOADS
     from gauntlet.harness.faults.registry import known_faults
 

@@ -20,7 +20,7 @@ from gauntlet.harness.cli.short_help import COMMANDS
 from gauntlet.harness.cli.suggestions import unknown_option
 from gauntlet.harness.engine.exception_summary import in_a_line
 from gauntlet.harness.settings.pyproject_table import read_config
-from gauntlet.harness.tools.failure_exit_code import failure_code
+from gauntlet.harness.tools.internal_error_exit import failure_code
 from gauntlet.harness.tools.interrupt import EXIT_CODE
 
 _NAMES = [name for commands in COMMANDS.values() for name in commands]

@@ -19,8 +19,8 @@ from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.client import EtcdClient
 from gauntlet.harness.confinement import cleanup
 from gauntlet.harness.confinement.existing_keys import look_at_prefix
-from gauntlet.harness.confinement.guard import Guard
 from gauntlet.harness.confinement.guarded_channel import guarded
+from gauntlet.harness.confinement.request_allow_list import Guard
 from gauntlet.harness.confinement.run_marker import LOOK_SECONDS, Marker
 from gauntlet.harness.confinement.write_budget import Room
 from gauntlet.harness.plan import Plan
@@ -36,7 +36,7 @@ from gauntlet.harness.settings.external_limits import (
 from gauntlet.harness.targets.base import Target, TargetError
 from gauntlet.harness.targets.external.examination.examine_cluster import NO_SPACE_REMEDY
 from gauntlet.harness.targets.external.unrecorded_client import Session
-from gauntlet.harness.tools.tasks import ended, shielded
+from gauntlet.harness.tools.cancel_safe_asyncio import ended, shielded
 
 MEASURED_EVERY: Final = 1.0  # seconds
 _LOST: Final = "the run's marker vanished: the store lost it, or another client deleted keys of the run"

@@ -6,7 +6,7 @@ import re
 from typing import Final
 
 from gauntlet.api.messages import services
-from gauntlet.harness.confinement.guard import Guard, Refused
+from gauntlet.harness.confinement.request_allow_list import Guard, Refused
 from gauntlet.harness.transport.channel import Channel, ChannelStream, Dial, Metadata
 from gauntlet.harness.transport.gateway import as_json, gateway_path
 from google.protobuf import json_format

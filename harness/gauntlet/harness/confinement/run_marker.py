@@ -19,7 +19,7 @@ from gauntlet.api.errors import NO_SPACE, RpcError
 from gauntlet.api.keys import prefix_end
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.messages import mvccpb
-from gauntlet.harness.confinement.guard import lease_ids
+from gauntlet.harness.confinement.request_allow_list import lease_ids
 from gauntlet.harness.settings.external_limits import RUN, chosen_prefix
 from gauntlet.harness.targets.base import TargetError
 from gauntlet.harness.targets.external.unrecorded_client import Session

@@ -15,12 +15,12 @@ from gauntlet.api.errors import RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.client import EtcdClient
 from gauntlet.harness.confinement.existing_keys import look_at_prefix
-from gauntlet.harness.records.examination import Severity, in_a_line
+from gauntlet.harness.records.external_cluster_status import Severity, in_a_line
 from gauntlet.harness.settings.external_limits import MIB, Terms
 from gauntlet.harness.targets.base import Member, Target, TargetError
 from gauntlet.harness.targets.external.examination.examine_cluster import NO_SPACE_REMEDY, examine
 from gauntlet.harness.targets.external.unrecorded_client import Session
-from gauntlet.harness.targets.provision import attach
+from gauntlet.harness.targets.target_from_options import attach
 
 CEILING: Final = 0.8
 SHARE: Final = 0.25

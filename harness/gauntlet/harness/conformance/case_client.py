@@ -19,8 +19,8 @@ from gauntlet.api.errors import COMPACTED, RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.messages import services
 from gauntlet.harness.client import EtcdClient, Stream
-from gauntlet.harness.confinement.guard import Guard
 from gauntlet.harness.confinement.guarded_channel import admit_http
+from gauntlet.harness.confinement.request_allow_list import Guard
 from gauntlet.harness.conformance.expect import Mismatch, expect_error
 from gauntlet.harness.conformance.normalise import Normaliser
 from gauntlet.harness.errors import counted

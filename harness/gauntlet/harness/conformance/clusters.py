@@ -48,7 +48,7 @@ from gauntlet.harness.targets.external.examination.examine_cluster import harm_o
 from gauntlet.harness.targets.external.is_etcd import identified_versions
 from gauntlet.harness.targets.instrumented_etcd.coverage import SAVED_SECONDS, Coverage, collect
 from gauntlet.harness.targets.needs import Needs as ClusterNeeds
-from gauntlet.harness.targets.provision import lacks, provide
+from gauntlet.harness.targets.target_from_options import lacks, provide
 from gauntlet.harness.tools.machine_load import require_posix
 from gauntlet.harness.transport import http as http1
 from gauntlet.workloads.logins import LOGIN_SECONDS

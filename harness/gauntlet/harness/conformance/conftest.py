@@ -20,8 +20,8 @@ from gauntlet.harness.plan import Plan, describe_target
 from gauntlet.harness.settings.external_limits import Terms
 from gauntlet.harness.settings.pytest_layers import for_conformance
 from gauntlet.harness.settings.store_profile import Profile, read_profile
+from gauntlet.harness.tools.cancel_safe_asyncio import run_until_interrupted
 from gauntlet.harness.tools.nestable_event_loop import Runner
-from gauntlet.harness.tools.tasks import run_until_interrupted
 
 
 class Bench:

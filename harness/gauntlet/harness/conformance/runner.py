@@ -15,7 +15,7 @@ from itertools import zip_longest
 from pathlib import Path
 
 from gauntlet.api.errors import RpcError
-from gauntlet.harness.confinement.guard import LEAST_LEASES, OverBudget, Refused, lease_ids
+from gauntlet.harness.confinement.request_allow_list import LEAST_LEASES, OverBudget, Refused, lease_ids
 from gauntlet.harness.conformance import trait_probes
 from gauntlet.harness.conformance.case import Case, Needs
 from gauntlet.harness.conformance.case_client import Exchange, Place, Talk
@@ -35,7 +35,7 @@ from gauntlet.harness.settings.target_spec import TargetSpec
 from gauntlet.harness.targets.base import TargetError, TargetSpecError
 from gauntlet.harness.targets.instrumented_etcd.coverage import Coverage
 from gauntlet.harness.text.redaction import redact
-from gauntlet.harness.tools.tasks import shielded
+from gauntlet.harness.tools.cancel_safe_asyncio import shielded
 from gauntlet.harness.tools.watchdog import scratch
 from gauntlet.workloads.workload import together
 

@@ -30,7 +30,7 @@ from gauntlet.harness.records.rundir import INTERRUPTED, SPOILED_BY, RunDirector
 from gauntlet.harness.records.schema import members_of, results_of
 from gauntlet.harness.targets import Target
 from gauntlet.harness.targets.machine.data_files import remove_data
-from gauntlet.harness.tools.tasks import ended, shielded
+from gauntlet.harness.tools.cancel_safe_asyncio import ended, shielded
 from porcupine.search import Verdict
 
 CHECKED_EARLY = 10.0  # seconds of load, from which on a second check is worth its cost

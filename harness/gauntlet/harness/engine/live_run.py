@@ -13,7 +13,7 @@ from gauntlet.harness.confinement.claim import Claim
 from gauntlet.harness.engine.audit.audit import Audit
 from gauntlet.harness.engine.clients.direct_connections import Connections
 from gauntlet.harness.engine.clients.pool import ClientPool
-from gauntlet.harness.engine.liveness.trial_clients import Trials
+from gauntlet.harness.engine.liveness.trial_runner import Trials
 from gauntlet.harness.engine.load.application import Application
 from gauntlet.harness.engine.load.workloads import Load
 from gauntlet.harness.engine.planning.prepare import PreparedRun

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 from gauntlet.harness.engine.recorder import Counts, RunClock
 from gauntlet.harness.plan import Plan
-from gauntlet.harness.tools.tasks import ended
+from gauntlet.harness.tools.cancel_safe_asyncio import ended
 
 if TYPE_CHECKING:
     from gauntlet.harness.transport.tls import Tls

@@ -32,7 +32,7 @@ from gauntlet.harness.faults.shell.placeholders import (
 )
 from gauntlet.harness.targets.base import COMMANDS, TargetError
 from gauntlet.harness.text.redaction import redact, redact_bytes, remember_arguments
-from gauntlet.harness.tools.home_and_temp import temporary_folder
+from gauntlet.harness.tools.home_temp_fallbacks import temporary_folder
 from gauntlet.harness.tools.spawn import spawn, tail
 from gauntlet.harness.tools.undo_commands import Note, Undo, needing_repair, new_path, notes_folder
 

@@ -464,7 +464,7 @@ def ignored_causes(fault: Fault | type[Fault]) -> str:
 def _why_no_leader(target: Target) -> str:
     examination = examination_of(target)
     if examination.hides_status:
-        from gauntlet.harness.records.examination import STATUS_DENIED  # loads msgspec
+        from gauntlet.harness.records.external_cluster_status import STATUS_DENIED  # loads msgspec
 
         return STATUS_DENIED
     if len(examination.given) < len(examination.voters):

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Final
 
-from gauntlet.harness.tools.tasks import POLL_SECONDS
+from gauntlet.harness.tools.cancel_safe_asyncio import POLL_SECONDS
 
 LEADER: Final = "leader"
 FOLLOWER: Final = "follower"

@@ -18,7 +18,7 @@ from typing import Final
 from gauntlet.harness.errors import printable
 from gauntlet.harness.faults.fault import Fault, FaultContext, Refused, as_meant, observer_of
 from gauntlet.harness.faults.observers.status_poller import view_of
-from gauntlet.harness.records.examination import UNSEEN_VOTERS, ListedMember
+from gauntlet.harness.records.external_cluster_status import UNSEEN_VOTERS, ListedMember
 from gauntlet.harness.targets.base import examination_of
 from gauntlet.harness.targets.external.examination.query_member import listed_members, unconnected
 from gauntlet.harness.targets.private_state import state_of

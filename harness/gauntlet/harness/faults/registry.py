@@ -14,14 +14,14 @@ from gauntlet.harness.faults.kinds import (
     application,
     disaster_recovery,
     driven_failpoints,
+    follower_snapshot_catchup,
     legacy,
     machine,
     network,
     packet_loss,
     process,
-    snapshot_recovery,
 )
-from gauntlet.harness.faults.kinds.leaderless import Leaderless
+from gauntlet.harness.faults.kinds.require_leader_streams import Leaderless
 from gauntlet.harness.faults.kinds.traffic_triggered import TRIGGERED, Triggered
 from gauntlet.harness.faults.kinds.traffic_triggered_outages import OUTAGES
 from gauntlet.harness.tools.cache import ToolError
@@ -36,7 +36,7 @@ BUILT_IN: tuple[type[Fault], ...] = (
     *(network.ClientSlice, network.ClientReset, network.ClientFlap, packet_loss.ClientPacketLoss),
     *(process.Kill, process.Pause, process.Restart, process.Upgrade, process.Downgrade),
     *(driven_failpoints.CrashAt, driven_failpoints.CrashInRecovery, driven_failpoints.SleepAt),
-    snapshot_recovery.SnapshotRecovery,
+    follower_snapshot_catchup.SnapshotRecovery,
     *(machine.Power, machine.FailingDisk, machine.SlowDisk, machine.StalledDisk),
     *(machine.StalledDatabase, machine.BitFlip, machine.TornFile, machine.LostDisk, machine.Clock),
     *(machine.UnreadLog, machine.Crowd),

@@ -27,7 +27,7 @@ from gauntlet.harness.engine.progress import Observer, Stop
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.faults import Command
 from gauntlet.harness.faults.planning.plan_generator import SECOND_TURN
-from gauntlet.harness.hunt.properties import guarantees_of, linearizability_bugs, states_of
+from gauntlet.harness.hunt.property_result_counts import guarantees_of, linearizability_bugs, states_of
 from gauntlet.harness.hunt.symptoms import (
     COMMAND,
     DAMAGE,
@@ -47,7 +47,7 @@ from gauntlet.harness.records.schema import Ending, Played, faults_of, members_o
 from gauntlet.harness.run import RunResult, record
 from gauntlet.harness.targets.base import TargetError, TargetSpecError
 from gauntlet.harness.targets.instrumented_etcd.coverage import PROFILE
-from gauntlet.harness.tools.spawn_launcher import end_with
+from gauntlet.harness.tools.die_with_parent import end_with
 from porcupine.search import Verdict
 
 

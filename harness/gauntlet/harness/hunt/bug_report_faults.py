@@ -11,7 +11,7 @@ from gauntlet.checkers.explain.diagnosis import Diagnosis
 from gauntlet.harness.analysis.diagnosis import lead_up
 from gauntlet.harness.analysis.timed_logs import read_logs
 from gauntlet.harness.errors import printable
-from gauntlet.harness.faults.planning.episode import TRAP
+from gauntlet.harness.faults.planning.breakpoint_episode import TRAP
 from gauntlet.harness.hunt.shell_script import Line, stock_script
 from gauntlet.harness.records.rundir import RunDirectory
 from gauntlet.harness.records.schema import members_of

@@ -31,8 +31,8 @@ from gauntlet.harness.plan import Plan
 from gauntlet.harness.settings.option_declaration import Paths
 from gauntlet.harness.settings.options import OPTIONS, option_of
 from gauntlet.harness.targets.base import PATIENCE
+from gauntlet.harness.tools.cancel_safe_asyncio import ended
 from gauntlet.harness.tools.safe_python_launch import python_command
-from gauntlet.harness.tools.tasks import ended
 from gauntlet.harness.tools.watchdog import scratch
 
 try:

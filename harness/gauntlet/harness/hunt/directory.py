@@ -32,7 +32,7 @@ from gauntlet.harness.hunt.attempt import Outcome, tested_in
 from gauntlet.harness.hunt.bug_report import REPORT
 from gauntlet.harness.hunt.episode_coverage_feedback import Table
 from gauntlet.harness.hunt.findings import Finding, Findings, counts, hunt_series
-from gauntlet.harness.hunt.properties import GUARANTEES
+from gauntlet.harness.hunt.property_result_counts import GUARANTEES
 from gauntlet.harness.hunt.reproducer_writer import MEMBERS
 from gauntlet.harness.hunt.stimuli_reaching_patch import Steering
 from gauntlet.harness.hunt.summary import verdict_clauses

@@ -23,9 +23,9 @@ from gauntlet.harness.engine.planning.unsuitable_faults import lacks_by_plan, wh
 from gauntlet.harness.engine.recording.facts_before_load import is_script
 from gauntlet.harness.faults import known_faults, make_plan, parse_faults
 from gauntlet.harness.faults.declaration import declaration_of
-from gauntlet.harness.faults.kinds.snapshot_recovery import SnapshotRecovery
+from gauntlet.harness.faults.kinds.follower_snapshot_catchup import SnapshotRecovery
 from gauntlet.harness.faults.kinds.traffic_triggered_outages import OUTAGES
-from gauntlet.harness.faults.planning.episode import Episode
+from gauntlet.harness.faults.planning.breakpoint_episode import Episode
 from gauntlet.harness.faults.registry import TRAFFIC
 from gauntlet.harness.faults.shell.faults import BY_SHELL
 from gauntlet.harness.plan import DEFAULT, NO_WORKLOAD, SIMULATED, Plan
@@ -38,7 +38,7 @@ from gauntlet.harness.targets import Target
 from gauntlet.harness.targets.base import FAILPOINTS, TargetSpecError
 from gauntlet.harness.targets.local.member_flags import ANY_PORT, HTTP_URLS
 from gauntlet.harness.targets.local.member_programs import Program, programs_of, respelled
-from gauntlet.harness.targets.provision import provide, target_options
+from gauntlet.harness.targets.target_from_options import provide, target_options
 from gauntlet.workloads.registry import BUILT_IN, MIXED, find
 from gauntlet.workloads.sizes import Sizes
 

@@ -21,7 +21,7 @@ from random import Random
 from typing import Final
 
 from gauntlet.checkers.environment.effects import Effect
-from gauntlet.harness.faults.planning.episode import FAIL, Episode, is_file_site
+from gauntlet.harness.faults.planning.breakpoint_episode import FAIL, Episode, is_file_site
 from gauntlet.harness.hunt.episode_coverage_feedback import Table, role_in
 from gauntlet.harness.hunt.interruption_choice import CRASHES, Actions
 from gauntlet.harness.hunt.stimuli_reaching_sites import Place, Routes, affordable

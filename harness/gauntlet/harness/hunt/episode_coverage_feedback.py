@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from gauntlet.harness.faults.planning.episode import FOLLOWER, OTHER, Episode
+from gauntlet.harness.faults.planning.breakpoint_episode import FOLLOWER, OTHER, Episode
 from gauntlet.harness.hunt.attempt import Outcome
 from gauntlet.harness.hunt.site_names import leaves_a_trace
 from gauntlet.harness.plan import Plan

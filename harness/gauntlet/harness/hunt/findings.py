@@ -29,7 +29,7 @@ from gauntlet.harness.analysis.unread_verdicts import Watched, note_access, note
 from gauntlet.harness.engine.exception_summary import TRACEBACK
 from gauntlet.harness.errors import counted, printable
 from gauntlet.harness.hunt.attempt import Outcome, tested_in
-from gauntlet.harness.hunt.properties import PropertyCounts
+from gauntlet.harness.hunt.property_result_counts import PropertyCounts
 from gauntlet.harness.hunt.symptoms import DAMAGE, GRAVE, Symptom
 from gauntlet.harness.known_bugs.table import BY_REFERENCE, KNOWN_BUGS, SPOILING, KnownBug
 from gauntlet.harness.targets.local.member_programs import releases_used

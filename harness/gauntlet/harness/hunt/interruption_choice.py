@@ -20,7 +20,7 @@ from collections.abc import Mapping
 from random import Random
 from typing import Final
 
-from gauntlet.harness.faults.planning.episode import FAIL, is_file_site
+from gauntlet.harness.faults.planning.breakpoint_episode import FAIL, is_file_site
 from gauntlet.harness.hunt.episode_coverage_feedback import Table
 from gauntlet.harness.hunt.site_names import object_of, package_of
 from gauntlet.harness.hunt.stimuli_reaching_sites import Place, Routes, affordable

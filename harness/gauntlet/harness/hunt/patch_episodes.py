@@ -21,8 +21,8 @@ from collections.abc import Mapping
 from dataclasses import replace
 from typing import Final, TypeVar
 
-from gauntlet.harness.faults.kinds.snapshot_recovery import SnapshotRecovery
-from gauntlet.harness.faults.planning.episode import FOLLOWER, LEADER, Episode
+from gauntlet.harness.faults.kinds.follower_snapshot_catchup import SnapshotRecovery
+from gauntlet.harness.faults.planning.breakpoint_episode import FOLLOWER, LEADER, Episode
 from gauntlet.harness.hunt.episode_choice import Aim
 from gauntlet.harness.hunt.stimuli_reaching_patch import Steering
 from gauntlet.harness.hunt.stimuli_reaching_sites import Place, affordable

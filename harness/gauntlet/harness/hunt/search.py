@@ -16,13 +16,13 @@ from gauntlet.harness.hunt.attempt import Outcome
 from gauntlet.harness.hunt.bug_report import REPORT
 from gauntlet.harness.hunt.directory import HuntDirectory
 from gauntlet.harness.hunt.draw import commanded
+from gauntlet.harness.hunt.external_write_budget import Budget, Spent
 from gauntlet.harness.hunt.findings import Finding, Findings
 from gauntlet.harness.hunt.shrink import Repeats, showing, shrink
 from gauntlet.harness.hunt.symptoms import DAMAGE
 from gauntlet.harness.hunt.workers import Workers
-from gauntlet.harness.hunt.write_budget import Budget, Spent
 from gauntlet.harness.plan import Plan
-from gauntlet.harness.tools.tasks import until_one_fails
+from gauntlet.harness.tools.cancel_safe_asyncio import until_one_fails
 
 TRIES: Final = 10  # of the smallest run, to say how often it shows the finding
 

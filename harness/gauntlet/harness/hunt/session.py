@@ -32,6 +32,7 @@ from gauntlet.harness.hunt.draw import (
 )
 from gauntlet.harness.hunt.episode_choice import Aim
 from gauntlet.harness.hunt.episode_coverage_feedback import Table
+from gauntlet.harness.hunt.external_write_budget import Budget
 from gauntlet.harness.hunt.findings import counts
 from gauntlet.harness.hunt.patch_episodes import SteeredAim
 from gauntlet.harness.hunt.search import Search, every
@@ -39,7 +40,6 @@ from gauntlet.harness.hunt.simulate import warm_up
 from gauntlet.harness.hunt.stimuli_reaching_patch import Steering
 from gauntlet.harness.hunt.upgrades import has_an_upgrade, release_to_begin_on, with_an_upgrade
 from gauntlet.harness.hunt.workers import Workers, WorkersLost
-from gauntlet.harness.hunt.write_budget import Budget
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.records.rundir import RUNS
 from gauntlet.harness.settings.external_limits import MIB, disposable_warning

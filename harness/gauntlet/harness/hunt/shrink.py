@@ -20,7 +20,7 @@ from dataclasses import dataclass, replace
 from itertools import islice
 from typing import Final
 
-from gauntlet.harness.faults.planning.episode import Episode
+from gauntlet.harness.faults.planning.breakpoint_episode import Episode
 from gauntlet.harness.hunt.attempt import Outcome
 from gauntlet.harness.hunt.symptoms import Symptom
 from gauntlet.harness.plan import Plan

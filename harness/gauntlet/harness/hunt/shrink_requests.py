@@ -37,10 +37,10 @@ from gauntlet.harness.settings.options import Options
 from gauntlet.harness.targets import TargetError
 from gauntlet.harness.targets.local.cluster import LocalCluster
 from gauntlet.harness.targets.local.member_programs import MemberPlan
-from gauntlet.harness.targets.provision import provide
+from gauntlet.harness.targets.target_from_options import provide
+from gauntlet.harness.tools.cancel_safe_asyncio import ended
 from gauntlet.harness.tools.ports import PortPool
 from gauntlet.harness.tools.spawn import Child, spawn
-from gauntlet.harness.tools.tasks import ended
 from gauntlet.workloads.client import ALL, Client, Stream
 from google.protobuf.message import Message
 

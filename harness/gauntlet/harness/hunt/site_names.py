@@ -6,7 +6,7 @@ import re
 from functools import cache
 from typing import Final
 
-from gauntlet.harness.faults.planning.episode import function_of, is_file_site
+from gauntlet.harness.faults.planning.breakpoint_episode import function_of, is_file_site
 
 _SENDING_PACKAGE: Final = "rafthttp"
 # A gauge is a closure in a package's initializer, or in a function that sets metrics up.

@@ -21,7 +21,7 @@ from pathlib import PurePosixPath
 from random import Random
 from typing import Final
 
-from gauntlet.harness.faults.planning.episode import Episode
+from gauntlet.harness.faults.planning.breakpoint_episode import Episode
 from gauntlet.harness.hunt.attempt import Outcome
 from gauntlet.harness.hunt.episode_coverage_feedback import Table, Tally
 from gauntlet.harness.hunt.site_names import functions_of

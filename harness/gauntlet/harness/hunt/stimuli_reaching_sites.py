@@ -20,12 +20,12 @@ from gauntlet.harness.engine.planning import episode_validation
 from gauntlet.harness.engine.planning.unsuitable_faults import faults_in_vain, lacks_by_plan
 from gauntlet.harness.faults import parse_faults
 from gauntlet.harness.faults.fault import MEMBERS, USERS
-from gauntlet.harness.faults.planning.episode import FOLLOWER, LEADER, ROLES
+from gauntlet.harness.faults.planning.breakpoint_episode import FOLLOWER, LEADER, ROLES
 from gauntlet.harness.hunt.episode_coverage_feedback import ALONE, Stimulus, Table, role_in
 from gauntlet.harness.hunt.site_names import is_of_metrics
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.settings.options import Options
-from gauntlet.harness.targets.provision import provide
+from gauntlet.harness.targets.target_from_options import provide
 from porcupine.subclasses import as_meant
 
 REPEATS: Final = 0.7  # the chance that a sighting repeats, where nothing is known

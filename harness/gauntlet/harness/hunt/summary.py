@@ -10,7 +10,7 @@ from gauntlet.checkers.properties import Property
 from gauntlet.harness.analysis.many_runs_verdict import brief_caveats
 from gauntlet.harness.errors import counted
 from gauntlet.harness.hunt.findings import Finding, Findings
-from gauntlet.harness.hunt.properties import IN_PART
+from gauntlet.harness.hunt.property_result_counts import IN_PART
 from gauntlet.harness.known_bugs.table import BY_REFERENCE
 from gauntlet.harness.records.property_results import State
 

@@ -25,7 +25,7 @@ from enum import StrEnum
 from typing import Final
 
 from gauntlet.harness.errors import HarnessError, counted
-from gauntlet.harness.faults.planning.episode import Episode, function_of
+from gauntlet.harness.faults.planning.breakpoint_episode import Episode, function_of
 from gauntlet.harness.hunt.attempt import Outcome
 from gauntlet.harness.hunt.draw import found_programs
 from gauntlet.harness.hunt.shrink import shrink

@@ -9,8 +9,8 @@ from typing import Any, Final
 
 from gauntlet.harness.faults import parse_faults
 from gauntlet.harness.faults.fault import Fault
+from gauntlet.harness.faults.kinds.follower_snapshot_catchup import SnapshotRecovery
 from gauntlet.harness.faults.kinds.process import Downgrade, Upgrade
-from gauntlet.harness.faults.kinds.snapshot_recovery import SnapshotRecovery
 from gauntlet.harness.faults.planning.allowed_during_upgrade import suits_an_upgrade
 from gauntlet.harness.hunt.draw import CARDS, drawn
 from gauntlet.harness.plan import Plan

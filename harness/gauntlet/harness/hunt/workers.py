@@ -31,10 +31,10 @@ from gauntlet.harness.hunt.findings import Finding
 from gauntlet.harness.hunt.reproducer_writer import MEMBERS, write_script
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.targets.base import PATIENCE
+from gauntlet.harness.tools.cancel_safe_asyncio import readable, shielded
+from gauntlet.harness.tools.die_with_parent import end_with
 from gauntlet.harness.tools.machine_load import cores
 from gauntlet.harness.tools.safe_python_launch import restore_environment, start_fork_server
-from gauntlet.harness.tools.spawn_launcher import end_with
-from gauntlet.harness.tools.tasks import readable, shielded
 from gauntlet.harness.tools.watchdog import scratch
 
 T = TypeVar("T")

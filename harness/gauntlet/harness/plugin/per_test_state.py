@@ -17,10 +17,10 @@ from typing import Final
 import pytest
 from gauntlet.harness.analysis.member_logs import findings
 from gauntlet.harness.errors import RunFailed
-from gauntlet.harness.hunt.properties import states_of
+from gauntlet.harness.hunt.property_result_counts import states_of
 from gauntlet.harness.plan import Plan, describe_target
 from gauntlet.harness.plugin import debug_failed_scenario, seeds_and_rerun
-from gauntlet.harness.plugin.marks import why_unapplied
+from gauntlet.harness.plugin.mark_validation import why_unapplied
 from gauntlet.harness.plugin.seeds_and_rerun import Seeds
 from gauntlet.harness.plugin.summary import Line, Listed
 from gauntlet.harness.records.pytest_attempts import FAILED, PAGE, PASSED, RecordedTest, Step

@@ -14,7 +14,7 @@ from gauntlet.checkers.facts import Facts
 from gauntlet.checkers.verdict import CheckResult, Explanation
 from gauntlet.harness.errors import counted, printable
 from gauntlet.harness.records import earlier_releases
-from gauntlet.harness.records.examination import Examination
+from gauntlet.harness.records.external_cluster_status import Examination
 from gauntlet.harness.records.property_results import PropertyResult, unrequired_violations
 from gauntlet.harness.records.rundir import EPOCH_OF, RunDirectory, RunDirectoryError
 from msgspec import Struct, ValidationError, convert, field, to_builtins

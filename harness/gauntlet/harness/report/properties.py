@@ -7,7 +7,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 
 from gauntlet.checkers.properties import Property
-from gauntlet.harness.analysis.properties import in_the_history, properties_of
+from gauntlet.harness.analysis.property_verdicts import in_the_history, properties_of
 from gauntlet.harness.errors import printable
 from gauntlet.harness.records.property_results import MetBug, PropertyResult, State
 from gauntlet.harness.records.schema import Results

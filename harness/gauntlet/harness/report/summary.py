@@ -19,7 +19,7 @@ from gauntlet.checkers.properties import APPLICATION, BY_VALUES, Property
 from gauntlet.checkers.verdict import first_explanation
 from gauntlet.harness.analysis.member_logs import NAME as LOGS
 from gauntlet.harness.analysis.member_logs import last_message
-from gauntlet.harness.analysis.properties import properties_of
+from gauntlet.harness.analysis.property_verdicts import properties_of
 from gauntlet.harness.application.output import FOLDER, last_lines, log_of
 from gauntlet.harness.errors import counted, printable
 from gauntlet.harness.faults.command import Command

@@ -17,10 +17,10 @@ from gauntlet.checkers.registry import CHECKERS
 from gauntlet.checkers.verdict import CheckResult
 from gauntlet.harness.analysis.cluster_checks import MEMBER_CHECKS
 from gauntlet.harness.analysis.liveness import recovery_seconds
-from gauntlet.harness.analysis.properties import properties_of
+from gauntlet.harness.analysis.property_verdicts import properties_of
 from gauntlet.harness.errors import counted
 from gauntlet.harness.plan import NO_WORKLOAD, UNLIMITED
-from gauntlet.harness.records.examination import Examination
+from gauntlet.harness.records.external_cluster_status import Examination
 from gauntlet.harness.records.property_results import State
 from gauntlet.harness.records.schema import FaultRecord
 from gauntlet.harness.report.chart_data import OUTCOMES, RunFiles

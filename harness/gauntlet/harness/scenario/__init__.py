@@ -4,7 +4,7 @@ The functions `compare`, `put`, `get` and `delete` make the parts of a transacti
 
 A scenario is a run with a test in place of the schedule. engine/nemesis/scripted.py gives it the recording
 clients, and faults that last as long as a `with` block. Each step is written once, as a coroutine.
-sync_and_async.py makes it blocking or awaitable, and event_loop_drivers.py decides which thread runs the
+sync_and_async.py makes it blocking or awaitable, and event_loop_bridge.py decides which thread runs the
 event loop. targets/current_members.py tracks the members that the test adds, removes or stops. The steps are
 not recorded twice: report/scenario_steps.py reads them from the history and the faults.
 """

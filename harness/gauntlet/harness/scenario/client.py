@@ -15,11 +15,11 @@ from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.messages import mvccpb, services
 from gauntlet.checkers.etcd.requests import overlap
 from gauntlet.harness.errors import ScenarioError, unknown
-from gauntlet.harness.scenario.client_choice import Identity
-from gauntlet.harness.scenario.session import WAIT_SECONDS, Session
+from gauntlet.harness.scenario.client_pool import Identity
 from gauntlet.harness.scenario.sync_and_async import Mode, Verbs, verb
+from gauntlet.harness.scenario.underlying_run import WAIT_SECONDS, Session
 from gauntlet.harness.settings.external_limits import DISPOSABLE
-from gauntlet.harness.tools.tasks import ended
+from gauntlet.harness.tools.cancel_safe_asyncio import ended
 from gauntlet.workloads.client import ALL, PATHS, Avoided, Client, Data, data
 from google.protobuf.message import Message
 

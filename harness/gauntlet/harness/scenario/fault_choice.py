@@ -13,14 +13,14 @@ from gauntlet.harness.faults.declaration import Declaration, declaration_of, is_
 from gauntlet.harness.faults.fault import APPLICATION, Fault, Refused, RunContext
 from gauntlet.harness.faults.kinds.application import AppCut, NamedClientCut
 from gauntlet.harness.faults.kinds.failpoint_arming import Failpoint, PanicFailpoint, Terms
-from gauntlet.harness.faults.kinds.leaderless import Leaderless
 from gauntlet.harness.faults.kinds.network import LinkFault
+from gauntlet.harness.faults.kinds.require_leader_streams import Leaderless
 from gauntlet.harness.faults.kinds.toxic import ClientToxic, PeerToxic
 from gauntlet.harness.faults.planning.request import FaultRequest, allowed_kind, request
 from gauntlet.harness.faults.registry import known_faults
-from gauntlet.harness.scenario.session import Session
+from gauntlet.harness.scenario.underlying_run import Session
 from gauntlet.harness.targets.base import FAILPOINTS
-from gauntlet.harness.targets.provision import lacks
+from gauntlet.harness.targets.target_from_options import lacks
 from gauntlet.harness.toxiproxy.toxic_schema import (
     InvalidToxic,
     check_attributes,

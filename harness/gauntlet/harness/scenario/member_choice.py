@@ -11,7 +11,7 @@ from gauntlet.harness.faults.injection.reachable_members import survivors
 from gauntlet.harness.faults.injection.scenario_controlled_faults import Blocks
 from gauntlet.harness.faults.member_roles import FOLLOWER, LEADER, assign_roles, wait_for_leader
 from gauntlet.harness.plan import DEFAULT
-from gauntlet.harness.records.examination import STATUS_DENIED
+from gauntlet.harness.records.external_cluster_status import STATUS_DENIED
 from gauntlet.harness.targets.base import SHELL, Target, examination_of
 from gauntlet.harness.targets.current_members import member_or_spare
 from gauntlet.harness.targets.deadlines import deadlines_of

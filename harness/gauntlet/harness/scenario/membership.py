@@ -14,7 +14,7 @@ from gauntlet.harness.faults.kinds.permanent_membership_changes import (
 )
 from gauntlet.harness.faults.planning.request import FaultRequest
 from gauntlet.harness.scenario.fault_block import begin, end
-from gauntlet.harness.scenario.session import Session
+from gauntlet.harness.scenario.underlying_run import Session
 from gauntlet.harness.targets import PROCESS
 from gauntlet.harness.targets.current_members import member_or_spare
 

@@ -7,7 +7,7 @@ import re
 from typing import Final, cast
 
 from gauntlet.harness.application.connection_faults import Gate
-from gauntlet.harness.application.connection_routes import HOST
+from gauntlet.harness.application.per_process_links import HOST
 from gauntlet.harness.engine.load.application import Application
 from gauntlet.harness.errors import ScenarioError
 from gauntlet.harness.faults.member_roles import ROLES

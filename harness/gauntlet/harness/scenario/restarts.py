@@ -13,8 +13,8 @@ from gauntlet.harness.faults.kinds.process import until_it_serves
 from gauntlet.harness.faults.kinds.scenario_stop_member import KillMember, StopMember
 from gauntlet.harness.faults.planning.request import FaultRequest
 from gauntlet.harness.scenario.fault_block import begin, end
-from gauntlet.harness.scenario.logs_and_metrics import log_of
-from gauntlet.harness.scenario.session import Session
+from gauntlet.harness.scenario.member_logs_metrics import log_of
+from gauntlet.harness.scenario.underlying_run import Session
 from gauntlet.harness.targets.base import PROCESS, Member, Target
 from gauntlet.harness.targets.current_members import member_or_spare
 from gauntlet.harness.targets.deadlines import deadlines_of

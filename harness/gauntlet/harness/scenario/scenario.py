@@ -22,18 +22,18 @@ from gauntlet.harness.faults.planning.request import FaultRequest
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.records.rundir import RunDirectory
 from gauntlet.harness.run import RunResult
-from gauntlet.harness.scenario import logs_and_metrics, membership, restarts, snapshots
+from gauntlet.harness.scenario import member_logs_metrics, membership, restarts, snapshots
 from gauntlet.harness.scenario.client import RecordedClient
-from gauntlet.harness.scenario.event_loop_drivers import Driver
+from gauntlet.harness.scenario.event_loop_bridge import Driver
 from gauntlet.harness.scenario.fault_block import FailpointBlock, FaultBlock
 from gauntlet.harness.scenario.fault_choice import choose_failpoint, choose_fault, choose_toxic
 from gauntlet.harness.scenario.member_choice import check_name
-from gauntlet.harness.scenario.session import WAIT_SECONDS, Session
 from gauntlet.harness.scenario.sync_and_async import Async, Mode, Sync, Verbs, verb
+from gauntlet.harness.scenario.underlying_run import WAIT_SECONDS, Session
 from gauntlet.harness.targets import Member, Target
 from gauntlet.harness.targets.current_members import member_or_spare
 from gauntlet.harness.targets.local.member import LocalMember
-from gauntlet.harness.tools.tasks import shielded
+from gauntlet.harness.tools.cancel_safe_asyncio import shielded
 from porcupine.search import Verdict
 
 T = TypeVar("T")
@@ -193,7 +193,7 @@ class Scenario(Verbs[Mode]):
     async def log(self, member: str) -> str:
         """Returns all that the member has logged since the cluster was started, across its restarts."""
         target = self._session.target
-        if (log := logs_and_metrics.log_of(target, await self.__member(member))) is None:
+        if (log := member_logs_metrics.log_of(target, await self.__member(member))) is None:
             raise ScenarioError(f"Gauntlet does not have the logs of {target.spec.short}")
         return log
 
@@ -201,7 +201,7 @@ class Scenario(Verbs[Mode]):
     async def metric(self, member: str, name: str, /, **labels: str) -> float | None:
         """Returns the sum of the member's Prometheus samples with this name and these labels, or None if it
         has none. Raises `RpcError` if the member does not respond."""
-        return await logs_and_metrics.metric_of(await self.__member(member), name, labels)
+        return await member_logs_metrics.metric_of(await self.__member(member), name, labels)
 
     @verb
     async def data_directory(self, member: str) -> Path:

@@ -11,8 +11,8 @@ from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.checkers.decoding import backups
 from gauntlet.checkers.etcd.calls import KV
 from gauntlet.harness.errors import RunFailed, ScenarioError
-from gauntlet.harness.scenario.client_choice import Identity
-from gauntlet.harness.scenario.session import Session
+from gauntlet.harness.scenario.client_pool import Identity
+from gauntlet.harness.scenario.underlying_run import Session
 from gauntlet.harness.settings.external_limits import DISPOSABLE
 from gauntlet.harness.targets.deadlines import deadlines_of
 from gauntlet.harness.targets.snapshot_restore import Restoration

@@ -11,7 +11,7 @@ from functools import update_wrapper, wraps
 from typing import Any, Concatenate, Generic, ParamSpec, Self, TypeVar, overload
 
 from gauntlet.harness.errors import ScenarioError
-from gauntlet.harness.scenario.session import Session
+from gauntlet.harness.scenario.underlying_run import Session
 
 
 class Sync:

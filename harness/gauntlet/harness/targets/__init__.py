@@ -22,7 +22,7 @@ seconds to lift such a stall.
 
 Layers, each of which imports only those below it:
 
-- provision: turns options and needs into a target
+- target_from_options: turns options and needs into a target
 - factory: the kinds of target by name
 - local: clusters of processes or containers that Gauntlet starts
 - external, machine: somebody else's clusters; the disk, clock and power of a local process

@@ -60,7 +60,7 @@ from gauntlet.harness.transport.tls import Tls
 
 if TYPE_CHECKING:
     from gauntlet.harness.client import EtcdClient
-    from gauntlet.harness.records.examination import Examination
+    from gauntlet.harness.records.external_cluster_status import Examination
     from gauntlet.harness.targets.instrumented_etcd.build import Binary
     from gauntlet.harness.transport.channel import Channel, Dial
 
@@ -475,7 +475,7 @@ class Target(ABC):
 
 def examination_of(target: Target) -> Examination:
     """Returns the latest findings on an external cluster's endpoints and members. Empty for other targets."""
-    from gauntlet.harness.records.examination import Examination  # loads msgspec
+    from gauntlet.harness.records.external_cluster_status import Examination  # loads msgspec
 
     return state_of(target).examination or Examination()
 

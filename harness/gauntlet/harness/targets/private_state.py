@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from gauntlet.harness.records.examination import Examination
+    from gauntlet.harness.records.external_cluster_status import Examination
     from gauntlet.harness.tools.ports import PortPool
 
 

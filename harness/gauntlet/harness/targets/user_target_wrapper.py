@@ -19,7 +19,7 @@ from gauntlet.harness.targets.grpc_only_member import offers_all
 from gauntlet.harness.targets.member import Member, find_part
 from gauntlet.harness.targets.member_parts import Clock, Disk, Process, declared_parts
 from gauntlet.harness.targets.private_state import state_of
-from gauntlet.harness.tools.tasks import shielded
+from gauntlet.harness.tools.cancel_safe_asyncio import shielded
 
 # For each part, the method of Member by which a subclass shows that it does that part's work itself.
 _STAND_INS: Mapping[type, str] = {Process: "kill", Disk: "break_disk", Clock: "set_clock"}

@@ -17,7 +17,7 @@ from pathlib import Path
 
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.settings.target_spec import Version, release_order
-from gauntlet.harness.tools.home_and_temp import home
+from gauntlet.harness.tools.home_temp_fallbacks import home
 
 _LAST_LINES = 20  # of what a program printed, to find out why it failed
 _ELSEWHERE = "set GAUNTLET_CACHE"

@@ -17,7 +17,7 @@ import random
 import socket
 from pathlib import Path
 
-from gauntlet.harness.tools.home_and_temp import temporary_folder
+from gauntlet.harness.tools.home_temp_fallbacks import temporary_folder
 
 _LOWEST, _HIGHEST = 12_000, 32_000
 

@@ -5,7 +5,7 @@ Rules:
    stops its children in order.
 2. On Linux the kernel kills the child when the thread that started it ends (PR_SET_PDEATHSIG), so not even
    SIGKILL on the harness leaves an orphan. Therefore start children on the thread that lives for the run.
-3. The signal is asked for by spawn_launcher.py, which then becomes the program by exec: a preexec_fn is not
+3. The signal is asked for by die_with_parent.py, which then becomes the program by exec: a preexec_fn is not
    safe in a process with threads, and grpc has threads.
 4. Whatever is left at exit is killed with its whole process group; after SIGKILL, by watchdog.py. That
    includes a program that a wrapper script started without exec.
@@ -31,7 +31,7 @@ from gauntlet.harness.tools.safe_python_launch import python_command
 from gauntlet.harness.tools.watchdog import guard_group, signal_group
 
 _LOOK = 64 * 1024  # bytes of a log that are read at either end
-_LAUNCHER = Path(__file__).with_name("spawn_launcher.py")
+_LAUNCHER = Path(__file__).with_name("die_with_parent.py")
 
 
 class Child:

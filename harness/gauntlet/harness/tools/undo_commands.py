@@ -29,7 +29,7 @@ from typing import BinaryIO
 import msgspec
 from gauntlet.harness.errors import printable
 from gauntlet.harness.text.redaction import REDACTED, redact
-from gauntlet.harness.tools.home_and_temp import home
+from gauntlet.harness.tools.home_temp_fallbacks import home
 from gauntlet.harness.tools.watchdog import guard_undo
 
 _unreported: list[Undo] = []

@@ -9,7 +9,7 @@ from random import Random
 
 import pytest
 from gauntlet.harness.conformance import numbered_sequences
-from gauntlet.harness.conformance.sequences import builder, draw, option_pairs
+from gauntlet.harness.conformance.sequences import draw, generate_rounds, option_pairs
 from gauntlet.harness.conformance.sequences.compare import _ranges_in
 from gauntlet.harness.conformance.sequences.pairs import Pairs, share_played
 from gauntlet.harness.conformance.sequences.random_values import Names
@@ -32,7 +32,7 @@ from gauntlet.harness.conformance.sequences.steps import (
 from gauntlet.harness.conformance.sequences.target_abilities import Abilities, changes_state
 from gauntlet.harness.faults.registry import known_faults
 from gauntlet.harness.settings.options import Options
-from gauntlet.harness.targets.provision import provide
+from gauntlet.harness.targets.target_from_options import provide
 from gauntlet.workloads.requests import INTEGERS
 
 SEED = 1
@@ -53,8 +53,8 @@ def drawn_on(targets):
     abilities = Abilities.of(targets)
     pairs = Pairs(Random(SEED))
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(builder, "_ARBITRARY_STEPS", 0)
-        patch.setattr(builder.Builder, "changes", lambda _self, _chosen: [])
+        patch.setattr(generate_rounds, "_ARBITRARY_STEPS", 0)
+        patch.setattr(generate_rounds.Builder, "changes", lambda _self, _chosen: [])
         scripts = [draw.any_recoveries(seed, abilities, pairs) for seed in range(70)]
         while faults_in(scripts) < set(abilities.all_faults) and len(scripts) < 200:  # some are rare
             scripts.append(draw.any_recoveries(len(scripts), abilities, pairs))
@@ -232,7 +232,7 @@ def test_root_logs_in_again_if_the_token_that_its_clients_share_has_ended_too():
 @pytest.mark.parametrize(("refused", "hashable"), [("Election/Leader", 2), ("Lease/LeaseRevoke", 4)])
 def test_hashes_are_compared_until_an_audit_has_used_leases_that_the_store_chose(refused, hashable):
     steps = [call("KV/Put", key=b"a"), call(refused), Audit(), call("Maintenance/HashKV")]
-    script = Script([Entry(step, 0, 0) for step in steps], SEED, flags=builder._QUICK_ELECTIONS)
+    script = Script([Entry(step, 0, 0) for step in steps], SEED, flags=generate_rounds._QUICK_ELECTIONS)
     judgement = asyncio.run(Search(["reference", "reference"]).judge(script))
     assert not judgement.failure
     assert [trial.player.hashable for trial in judgement.trials] == [hashable, hashable]
@@ -264,7 +264,7 @@ def test_requests_and_a_restart_work_by_every_transport(transport):
         End("kill"),
         call("KV/Range", key=b"a"),
     ]
-    judgement = play(steps, "reference", transport=transport, flags=builder._QUICK_ELECTIONS)
+    judgement = play(steps, "reference", transport=transport, flags=generate_rounds._QUICK_ELECTIONS)
     assert (judgement.failure, judgement.undecided) == ("", "")
     assert judgement.trials[0].player.outcomes[-1].count == 1
 

@@ -7,7 +7,7 @@ from random import Random
 
 import pytest
 from gauntlet.api import errors
-from gauntlet.harness.conformance.sequences import builder, draw, random_member_flags
+from gauntlet.harness.conformance.sequences import draw, generate_rounds, random_member_flags
 from gauntlet.harness.conformance.sequences.health_alarm_check import contradicts
 from gauntlet.harness.conformance.sequences.search import Search
 from gauntlet.harness.conformance.sequences.steps import (
@@ -26,7 +26,7 @@ from gauntlet.harness.conformance.sequences.steps import (
     call,
 )
 from gauntlet.harness.conformance.sequences.target_abilities import Abilities
-from gauntlet.harness.engine.liveness.trial_clients import Trials
+from gauntlet.harness.engine.liveness.trial_runner import Trials
 from gauntlet.harness.faults.kinds import disaster_recovery
 from gauntlet.harness.hunt.draw import CONFIG_FILE, HTTP_PORT, SETUPS, drawn, settable
 from gauntlet.harness.settings.version_has_behavior import is_since
@@ -151,7 +151,7 @@ def test_a_member_has_its_health_pages_on_a_port_of_its_own_and_reads_a_config_f
     alarm = {"memberID": 1, "alarm": "NOSPACE"}
     steps = [call("Maintenance/Alarm", action="ACTIVATE", **alarm), CheckHealth()]
     steps += [call("Maintenance/Alarm", action="DEACTIVATE", **alarm), Fill("operations", 1, b"a", b"1")]
-    flags = (*builder._QUICK_ELECTIONS, *SETUPS, "--max-txn-ops=32")
+    flags = (*generate_rounds._QUICK_ELECTIONS, *SETUPS, "--max-txn-ops=32")
     assert passed(script_of(steps, flags=flags), "reference")[1::2] == [None, errors.TOO_MANY_OPS]
 
 
@@ -165,7 +165,7 @@ def test_a_watch_in_json_has_a_websocket_and_a_token(monkeypatch):
 
     monkeypatch.setattr(gateway._WebSocket, "receive", measured)
     steps = [SwitchAuth(True), Follow(b"a", b"b"), Fill("bytes", -1024, b"a", b"1"), Audit()]
-    flags = (*builder._QUICK_ELECTIONS, "--bcrypt-cost=4", "--max-request-bytes=100000")
+    flags = (*generate_rounds._QUICK_ELECTIONS, "--bcrypt-cost=4", "--max-request-bytes=100000")
     passed(script_of(steps, flags=flags, transport=Transport.JSON), "reference")
     assert max(sizes) > 98_000
 
@@ -173,7 +173,7 @@ def test_a_watch_in_json_has_a_websocket_and_a_token(monkeypatch):
 def disaster_after_a_crash(fault):
     params = {"members": ["m1"], "from": "database", disaster_recovery.CRASH: True}
     steps = [call("KV/Put", key=b"a"), Begin(fault, params), End(fault), Audit()]
-    return script_of(steps, 3, flags=("--backend-batch-interval=10m", *builder.LAX))
+    return script_of(steps, 3, flags=("--backend-batch-interval=10m", *generate_rounds.LAX))
 
 
 @pytest.mark.nightly

@@ -7,7 +7,7 @@ from random import Random
 from types import SimpleNamespace
 
 import pytest
-from gauntlet.harness.conformance.sequences import builder, storage_version_check, upgrades
+from gauntlet.harness.conformance.sequences import generate_rounds, storage_version_check, upgrades
 from gauntlet.harness.conformance.sequences.pairs import Pairs
 from gauntlet.harness.conformance.sequences.search import Search
 from gauntlet.harness.conformance.sequences.state_change_catalog import CHANGES
@@ -26,7 +26,7 @@ def scripts():
     """Returns many sequences without their arbitrary requests, which would take long to draw."""
     abilities, pairs = Abilities.of([TARGET]), Pairs(Random(1))
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(builder, "_ARBITRARY_STEPS", 0)
+        patch.setattr(generate_rounds, "_ARBITRARY_STEPS", 0)
         return [upgrades.upgrade(seed, abilities, pairs, "3.6.17") for seed in range(25)]
 
 

@@ -206,7 +206,9 @@ class TestANodeThatNeverCampaignsAgain:
         assert run(tmp_path, phases=str(tmp_path / "schedule.toml"), duration=2).verdict == "invalid"
 
     def test_a_slow_control_makes_it_unknown(self, tmp_path, monkeypatch):
-        monkeypatch.setattr("gauntlet.harness.engine.liveness.machine_speed.Control.was_prompt", False)
+        monkeypatch.setattr(
+            "gauntlet.harness.engine.liveness.slow_machine_detection.Control.was_prompt", False
+        )
         result = run_file(tmp_path, ("pause", ["leader"], 60), rate=2)
         assert result.verdict == "unknown"
         assert headline(result).startswith("UNKNOWN: no failover: with m")

@@ -14,7 +14,7 @@ from gauntlet.checkers.run import Run
 from gauntlet.harness.analysis.cluster_checks import check_faults
 from gauntlet.harness.analysis.run_context import Cluster
 from gauntlet.harness.faults import FaultContext, FaultPlan, Schedule
-from gauntlet.harness.faults.injection.toxiproxy_restarts import Replacements
+from gauntlet.harness.faults.injection.record_toxiproxy_restarts import Replacements
 from gauntlet.harness.faults.kinds.packet_loss import PacketLoss
 from gauntlet.harness.records.schema import FaultRecord, Members
 from gauntlet.harness.targets import TargetError

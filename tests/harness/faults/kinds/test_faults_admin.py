@@ -22,7 +22,7 @@ from gauntlet.harness.plan import SIMULATED, Plan
 from gauntlet.harness.run import RunResult
 from gauntlet.harness.targets import TargetOptions, create_target
 from gauntlet.harness.targets.base import MemberDied
-from gauntlet.harness.targets.provision import can_replace
+from gauntlet.harness.targets.target_from_options import can_replace
 from gauntlet.harness.testing import Settings, run_once
 from gauntlet.simulation.target import SimulatedMember
 from porcupine.search import Verdict

@@ -31,7 +31,7 @@ from gauntlet.harness.targets.links import PEER, Link
 from gauntlet.harness.targets.machine.data_files import DATABASE, data_of
 from gauntlet.harness.targets.machine.unsynced_file import File
 from gauntlet.harness.targets.network.packet_loss import missing_for_packet_loss
-from gauntlet.harness.tools.tasks import ended
+from gauntlet.harness.tools.cancel_safe_asyncio import ended
 from gauntlet.harness.transport import http
 from gauntlet.reference.server.database import MemberDatabase
 from gauntlet.simulation.options import Options

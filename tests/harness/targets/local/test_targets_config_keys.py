@@ -10,7 +10,7 @@ import yaml
 from gauntlet.harness.settings.etcd_settings_parser import variable_of
 from gauntlet.harness.targets import TargetOptions, create_target
 from gauntlet.harness.targets.errors import TargetSpecError
-from gauntlet.harness.targets.local.config_file import WITHOUT_A_KEY, merged_config
+from gauntlet.harness.targets.local.merge_config_file import WITHOUT_A_KEY, merged_config
 from support.needs import need
 
 CURRENT = pytest.param("etcd", marks=pytest.mark.integration)

@@ -13,8 +13,8 @@ from gauntlet.api.errors import RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.targets import TargetError, TargetOptions, create_target
 from gauntlet.harness.targets.local import containers
-from gauntlet.harness.targets.local.config_file import merged_config, read_config
 from gauntlet.harness.targets.local.member_flags import without_planned_variables
+from gauntlet.harness.targets.local.merge_config_file import merged_config, read_config
 from gauntlet.harness.tools.ports import PortPool
 from support.docker_daemon import docker_daemon
 

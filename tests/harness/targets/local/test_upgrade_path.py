@@ -12,7 +12,7 @@ from gauntlet.harness.settings.target_spec import NEWEST, TargetSpec
 from gauntlet.harness.targets.local import previous_release as upgrade_path
 from gauntlet.harness.targets.local.member_programs import programs_of
 from gauntlet.harness.targets.local.previous_release import age_order, previous_release, version_of
-from gauntlet.harness.targets.provision import target_options
+from gauntlet.harness.targets.target_from_options import target_options
 from gauntlet.harness.tools.cache import ToolError
 
 

@@ -5,7 +5,7 @@ import sys
 from random import Random
 
 import pytest
-from gauntlet.harness.targets.machine import strace_parser
+from gauntlet.harness.targets.machine import strace_write_tracker
 from gauntlet.harness.targets.machine.strace_disk_faults import Disk
 from gauntlet.harness.tools.spawn import spawn
 
@@ -62,7 +62,7 @@ class Loses(Random):
     [
         (DURABLE, b"", f"{len(DURABLE)} lost"),
         *(({name: way}, b"", "1 lost") for name, way in OF_ALL_FILES.items()),
-        (UNSEEN, b"x", f"2 {strace_parser.UNEXPLAINED}"),
+        (UNSEEN, b"x", f"2 {strace_write_tracker.UNEXPLAINED}"),
     ],
 )
 def test_durable_bytes_outlast_the_power(ways, left, said, tmp_path):

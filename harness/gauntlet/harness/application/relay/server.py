@@ -30,7 +30,7 @@ from gauntlet.harness.application.relay.decode_http_exchanges import UNREADABLE
 from gauntlet.harness.application.relay.http1 import Http1
 from gauntlet.harness.application.relay.http2 import Http2
 from gauntlet.harness.errors import HarnessError
-from gauntlet.harness.tools.tasks import ended
+from gauntlet.harness.tools.cancel_safe_asyncio import ended
 from gauntlet.harness.transport.tls import Tls
 from gauntlet.workloads.client import History
 

@@ -211,8 +211,8 @@ def bench(
     import msgspec
     from gauntlet.harness.bench.as_json import as_json as for_programs
     from gauntlet.harness.bench.background_activities import ACTIVITIES
-    from gauntlet.harness.bench.background_option import NAMED_LOADS
     from gauntlet.harness.bench.baseline import required_cells, sensitivity, turns_of
+    from gauntlet.harness.bench.beside_option import NAMED_LOADS
     from gauntlet.harness.bench.cells import check_loads
     from gauntlet.harness.bench.conclusion import undecided
     from gauntlet.harness.bench.loads import LOADS
@@ -222,7 +222,7 @@ def bench(
     from gauntlet.harness.bench.run_rounds import Comparison
     from gauntlet.harness.bench.tables import as_markdown
     from gauntlet.harness.bench.terminal import as_text
-    from gauntlet.harness.tools.tasks import run_until_interrupted
+    from gauntlet.harness.tools.cancel_safe_asyncio import run_until_interrupted
     from gauntlet.harness.tools.watchdog import scratch
 
     if not (delay_ms := round(delay * 1000, 6)).is_integer():

@@ -261,7 +261,7 @@ def _properties_of_all(epochs: Sequence[Mapping[str, Any]]) -> dict[str, Propert
     """Returns the result for each property over the epochs of a long run, from the JSON of each."""
     from gauntlet.checkers.verdict import CheckResult
     from gauntlet.harness.analysis.long_run_verdict import summed_checks
-    from gauntlet.harness.analysis.properties import derive
+    from gauntlet.harness.analysis.property_verdicts import derive
     from gauntlet.harness.records.schema import Results
     from porcupine.search import Verdict
 

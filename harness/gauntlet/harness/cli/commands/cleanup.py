@@ -31,9 +31,9 @@ def cleanup(as_json: bool, **values: str) -> int:
     member broken, because your `undo` never succeeded, it says how to repair that, and exits with 3.
     """
     from gauntlet.api.errors import RpcError
-    from gauntlet.harness.records.examination import Severity, in_a_line
+    from gauntlet.harness.records.external_cluster_status import Severity, in_a_line
     from gauntlet.harness.targets.external.examination.examine_cluster import examine
-    from gauntlet.harness.tools.tasks import run_until_interrupted
+    from gauntlet.harness.tools.cancel_safe_asyncio import run_until_interrupted
     from gauntlet.harness.tools.undo_commands import needing_repair
 
     cluster = attach_to("cleanup", values)

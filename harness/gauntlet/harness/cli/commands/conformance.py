@@ -151,7 +151,7 @@ def conformance(
     from gauntlet.harness.conformance.sequences.search import Search
     from gauntlet.harness.settings.store_profile import Profile, read_profile
     from gauntlet.harness.targets.instrumented_etcd.coverage import Coverage
-    from gauntlet.harness.tools.tasks import run_until_interrupted
+    from gauntlet.harness.tools.cancel_safe_asyncio import run_until_interrupted
     from rich.console import Console
 
     others = [against] if against else []
@@ -334,7 +334,7 @@ def _take_random_steps(search: Search, steps: int, seed: int, patch: Patch | Non
     """
     from gauntlet.harness.conformance.expect import NotPossible
     from gauntlet.harness.conformance.sequences.search import run_random
-    from gauntlet.harness.tools.tasks import run_until_interrupted
+    from gauntlet.harness.tools.cancel_safe_asyncio import run_until_interrupted
 
     try:
         found = run_until_interrupted(run_random(search, steps, seed))

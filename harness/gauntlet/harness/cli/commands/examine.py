@@ -42,7 +42,7 @@ def examine(as_json: bool, **values: str) -> int:
     from gauntlet.harness.analysis.examine_verdict import examine_alone, grave_bugs, verdict_of
     from gauntlet.harness.known_bugs.table import LISTED_ON
     from gauntlet.harness.targets.external.examination import table
-    from gauntlet.harness.tools.tasks import run_until_interrupted
+    from gauntlet.harness.tools.cancel_safe_asyncio import run_until_interrupted
     from msgspec import to_builtins
 
     found, versions = run_until_interrupted(examine_alone(attach_to("examine", values)))

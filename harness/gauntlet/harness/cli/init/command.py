@@ -27,7 +27,7 @@ from gauntlet.harness.settings.pyproject_table import FILE, Config, read_config
 from gauntlet.harness.settings.resolve import Resolved
 from gauntlet.harness.settings.target_spec import Kind, TargetSpec
 from gauntlet.harness.targets.instrumented_etcd.go_stdlib_overlay import SUPPORTED
-from gauntlet.harness.targets.provision import provide
+from gauntlet.harness.targets.target_from_options import provide
 from gauntlet.harness.text.redaction import redact
 
 TEMPLATES = Path(__file__).with_name("templates")

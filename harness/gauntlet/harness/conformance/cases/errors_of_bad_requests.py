@@ -8,7 +8,7 @@ import grpc
 from gauntlet.api import errors
 from gauntlet.api.errors import Code, RpcError
 from gauntlet.api.messages import etcdserverpb as pb
-from gauntlet.harness.confinement.guard import Refused
+from gauntlet.harness.confinement.request_allow_list import Refused
 from gauntlet.harness.conformance.case import case
 from gauntlet.harness.conformance.case_client import Talk
 from gauntlet.harness.conformance.expect import expect, expect_that

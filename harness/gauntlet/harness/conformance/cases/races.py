@@ -23,7 +23,7 @@ from gauntlet.harness.conformance.cases.kubernetes import COMPACT_KEY, unchanged
 from gauntlet.harness.conformance.cases.lock import lock
 from gauntlet.harness.conformance.expect import expect, expect_error, expect_values
 from gauntlet.harness.conformance.v2_client import V2Talk, v2_case
-from gauntlet.harness.tools.tasks import ended
+from gauntlet.harness.tools.cancel_safe_asyncio import ended
 from google.protobuf.message import Message
 
 CLIENTS: Final = 6

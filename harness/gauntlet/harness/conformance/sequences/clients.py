@@ -15,7 +15,7 @@ from gauntlet.harness.engine.clients.pool import CONNECT_SECONDS
 from gauntlet.harness.engine.live_run import LiveRun
 from gauntlet.harness.faults.fault import ROOT
 from gauntlet.harness.settings.version_has_behavior import is_since
-from gauntlet.harness.tools.tasks import ended
+from gauntlet.harness.tools.cancel_safe_asyncio import ended
 from gauntlet.workloads.client import OLD_TOKEN, PATHS, Client, Stream
 
 _DUPLEX: Final = ("Watch/Watch", "Lease/LeaseKeepAlive")

@@ -15,7 +15,13 @@ from typing import Final
 from gauntlet.checkers.cluster.reconfiguration import CONNECTING, HEALTH_INTERVAL
 from gauntlet.harness.conformance.sequences import large_store as large
 from gauntlet.harness.conformance.sequences import option_pairs, random_member_flags
-from gauntlet.harness.conformance.sequences.builder import LAX, Builder, add_round, begin_rounds, deal_changes
+from gauntlet.harness.conformance.sequences.generate_rounds import (
+    LAX,
+    Builder,
+    add_round,
+    begin_rounds,
+    deal_changes,
+)
 from gauntlet.harness.conformance.sequences.pairs import Pairs
 from gauntlet.harness.conformance.sequences.round_faults import COMMIT_SECONDS, Recovery, crash
 from gauntlet.harness.conformance.sequences.state_change_catalog import CHANGES, Change

@@ -42,7 +42,7 @@ from gauntlet.harness.faults.planning.request import FaultRequest, allowed_kind
 from gauntlet.harness.faults.registry import FaultSpecError
 from gauntlet.harness.targets.base import TargetError
 from gauntlet.harness.targets.deadlines import deadlines_of
-from gauntlet.harness.tools.tasks import ended
+from gauntlet.harness.tools.cancel_safe_asyncio import ended
 from gauntlet.harness.transport import http as http1
 from gauntlet.workloads.client import ALL, PATHS, Avoided, Client, put
 from gauntlet.workloads.recipes import ByService

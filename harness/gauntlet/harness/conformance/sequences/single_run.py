@@ -35,9 +35,9 @@ from gauntlet.harness.targets import Target
 from gauntlet.harness.targets.base import FAILPOINTS
 from gauntlet.harness.targets.instrumented_etcd.coverage import Coverage, collect
 from gauntlet.harness.targets.needs import Needs
-from gauntlet.harness.targets.provision import lacks, provide
+from gauntlet.harness.targets.target_from_options import lacks, provide
 from gauntlet.harness.tools.cache import ToolError
-from gauntlet.harness.tools.tasks import in_thread, shielded
+from gauntlet.harness.tools.cancel_safe_asyncio import in_thread, shielded
 from gauntlet.harness.tools.watchdog import scratch
 from porcupine.search import Verdict
 

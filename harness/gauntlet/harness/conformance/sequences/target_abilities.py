@@ -19,7 +19,7 @@ from gauntlet.harness.settings.target_spec import TargetSpec
 from gauntlet.harness.targets import Target
 from gauntlet.harness.targets.base import FAILPOINTS, TargetSpecError
 from gauntlet.harness.targets.instrumented_etcd.build import is_checkout
-from gauntlet.harness.targets.provision import provide
+from gauntlet.harness.targets.target_from_options import provide
 
 SIZES: Final = (1, 3, 5)
 

@@ -16,8 +16,13 @@ from dataclasses import replace
 from random import Random
 from typing import Final
 
-from gauntlet.harness.conformance.sequences.builder import Builder, add_round, begin_rounds, deal_changes
 from gauntlet.harness.conformance.sequences.draw import LONG_LOG, SHORT_LOG, on_any_cluster
+from gauntlet.harness.conformance.sequences.generate_rounds import (
+    Builder,
+    add_round,
+    begin_rounds,
+    deal_changes,
+)
 from gauntlet.harness.conformance.sequences.pairs import Pairs
 from gauntlet.harness.conformance.sequences.round_faults import Recovery
 from gauntlet.harness.conformance.sequences.search import say

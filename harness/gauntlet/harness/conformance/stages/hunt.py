@@ -25,7 +25,7 @@ from gauntlet.harness.hunt.session import EVERY, hunt_for
 from gauntlet.harness.hunt.workers import Workers
 from gauntlet.harness.run import discard
 from gauntlet.harness.targets.instrumented_etcd.changed_code import Patch
-from gauntlet.harness.tools.tasks import ended, run_until_interrupted
+from gauntlet.harness.tools.cancel_safe_asyncio import ended, run_until_interrupted
 
 _LAST_RUNS: Final = 10.0  # seconds for the runs that are under way when a hunt's time is up
 _SITTING: Final = 60.0  # seconds

@@ -41,7 +41,7 @@ from gauntlet.harness.settings.target_spec import TargetSpec
 from gauntlet.harness.targets.instrumented_etcd.base_commit_source import export_base
 from gauntlet.harness.targets.instrumented_etcd.build import Build, is_checkout
 from gauntlet.harness.targets.instrumented_etcd.changed_code import Patch
-from gauntlet.harness.tools.tasks import in_thread
+from gauntlet.harness.tools.cancel_safe_asyncio import in_thread
 
 REPLAY_SECONDS: Final = 600.0  # for one symptom, after the build
 # On the base, before the patch is measured. No fewer misses can blame the patch.

@@ -53,8 +53,13 @@ from gauntlet.harness.targets.instrumented_etcd.coverage import Coverage, Profil
 from gauntlet.harness.targets.local.previous_release import is_upgradable, previous_release
 from gauntlet.harness.text.target_names import for_people
 from gauntlet.harness.tools.cache import ToolError
+from gauntlet.harness.tools.cancel_safe_asyncio import (
+    ended,
+    run_until_interrupted,
+    until_one_fails,
+    wait_until,
+)
 from gauntlet.harness.tools.machine_load import cores
-from gauntlet.harness.tools.tasks import ended, run_until_interrupted, until_one_fails, wait_until
 from porcupine.checking import worst
 from porcupine.search import Verdict
 

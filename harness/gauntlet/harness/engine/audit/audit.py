@@ -21,8 +21,8 @@ from gauntlet.api.errors import RpcError
 from gauntlet.checkers.environment.effects import Effect, causes_of
 from gauntlet.harness.engine.audit.member_state_queries import Steps
 from gauntlet.harness.engine.liveness.service_probes import Service, Services
-from gauntlet.harness.engine.liveness.trial_clients import Trials
-from gauntlet.harness.tools.tasks import ended, raise_errors
+from gauntlet.harness.engine.liveness.trial_runner import Trials
+from gauntlet.harness.tools.cancel_safe_asyncio import ended, raise_errors
 from gauntlet.workloads.client import OLD_TOKEN, Avoided
 
 ATTEMPTS: Final = 3  # under load: the connection to a restarted member takes a moment

@@ -19,8 +19,8 @@ from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.engine.audit.permissions import LISTED, Guest, list_rights
 from gauntlet.harness.engine.clients.pool import ClientPool
 from gauntlet.harness.engine.liveness.admin_rpc_probes import HARMLESS, NO_MEMBER, SCAN_SECONDS, expect
-from gauntlet.harness.engine.liveness.running_history_summary import Observed
 from gauntlet.harness.engine.liveness.service_probes import Service, Services
+from gauntlet.harness.engine.liveness.state_for_audit import Observed
 from gauntlet.harness.engine.load.workloads import Load
 from gauntlet.harness.engine.planning.epochs import has_own_classes
 from gauntlet.harness.engine.planning.prepare import PreparedRun

@@ -17,8 +17,8 @@ from gauntlet.checkers.explain.story import in_words
 from gauntlet.harness.engine.checking.subprocess_check import names_a_class, start_judging
 from gauntlet.harness.records.rundir import RunDirectory
 from gauntlet.harness.records.schema import faults_of, results_of
-from gauntlet.harness.tools.home_and_temp import temporary_folder
-from gauntlet.harness.tools.tasks import shielded
+from gauntlet.harness.tools.cancel_safe_asyncio import shielded
+from gauntlet.harness.tools.home_temp_fallbacks import temporary_folder
 from gauntlet.harness.tools.watchdog import scratch
 from porcupine.search import Verdict
 

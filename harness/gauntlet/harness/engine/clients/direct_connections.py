@@ -10,8 +10,8 @@ from typing import Final
 
 from gauntlet.api.errors import RpcError
 from gauntlet.harness.client import EtcdClient
-from gauntlet.harness.confinement.guard import Guard
 from gauntlet.harness.confinement.guarded_channel import guarded
+from gauntlet.harness.confinement.request_allow_list import Guard
 from gauntlet.harness.engine.clients.final_reads import READ_ATTEMPTS
 from gauntlet.harness.engine.clients.pool import ClientPool
 from gauntlet.harness.engine.clients.store_watch import StoreWatch

@@ -12,8 +12,8 @@ from gauntlet.api.errors import RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.application.connection_faults import Gate
 from gauntlet.harness.client import EtcdClient
-from gauntlet.harness.confinement.guard import Guard
 from gauntlet.harness.confinement.guarded_channel import guarded
+from gauntlet.harness.confinement.request_allow_list import Guard
 from gauntlet.harness.engine.clients.named_isolatable_client import GatedConnection, NamedHistory
 from gauntlet.harness.engine.clients.store_watch import StoreWatch
 from gauntlet.harness.engine.recorder import Recorder

@@ -13,7 +13,7 @@ from functools import partial
 from typing import Any
 
 from gauntlet.api.errors import RpcError
-from gauntlet.harness.tools.tasks import ended
+from gauntlet.harness.tools.cancel_safe_asyncio import ended
 from gauntlet.workloads.client import ALL, Avoided, Client, compare, put
 
 PATIENCE = 12  # times as long as a member that tells nothing is waited for one that is behind

@@ -29,9 +29,9 @@ from typing import Final
 from gauntlet.api.errors import Code, RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.checkers.environment.effects import Effect, causes_of
-from gauntlet.harness.engine.liveness.machine_speed import Control
 from gauntlet.harness.engine.liveness.probe_writes import ServiceWrites
-from gauntlet.harness.engine.liveness.trial_clients import Trials
+from gauntlet.harness.engine.liveness.slow_machine_detection import Control
+from gauntlet.harness.engine.liveness.trial_runner import Trials
 from gauntlet.harness.faults.fault import Fault
 from gauntlet.harness.faults.injection.reachable_members import is_clear_cut, survivors
 from gauntlet.harness.records.schema import QuorumTrial
@@ -43,7 +43,7 @@ from gauntlet.harness.targets.external.is_etcd import is_another_store
 from gauntlet.harness.targets.grpc_only_member import not_offered
 from gauntlet.harness.targets.health import NOT_PERMITTED
 from gauntlet.harness.targets.private_state import state_of
-from gauntlet.harness.tools.tasks import ended
+from gauntlet.harness.tools.cancel_safe_asyncio import ended
 from gauntlet.workloads.client import OLD_TOKEN, Avoided
 
 ROUNDS: Final = 4

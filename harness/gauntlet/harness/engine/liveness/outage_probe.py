@@ -24,7 +24,7 @@ from gauntlet.harness.engine.liveness.probe_writes import ServiceWrites
 from gauntlet.harness.engine.planning.prepare import PreparedRun
 from gauntlet.harness.engine.recorder import Recorder, RunClock
 from gauntlet.harness.settings.external_limits import probe_key
-from gauntlet.harness.tools.tasks import ended
+from gauntlet.harness.tools.cancel_safe_asyncio import ended
 from gauntlet.workloads.client import Avoided, Client
 
 QUIET_SECONDS: Final = 0.1  # without a success, after which it asks

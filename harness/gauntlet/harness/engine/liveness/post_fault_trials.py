@@ -26,9 +26,9 @@ from gauntlet.checkers.guarantees import Finding
 from gauntlet.checkers.service.silence import LOSSES
 from gauntlet.checkers.service.stats import FAILURES
 from gauntlet.harness.client import EtcdClient
-from gauntlet.harness.engine.liveness.error_remedies import Ask, Remedies
-from gauntlet.harness.engine.liveness.machine_speed import PROMPT, Control
+from gauntlet.harness.engine.liveness.clear_induced_errors import Ask, Remedies
 from gauntlet.harness.engine.liveness.service_probes import Service, Services
+from gauntlet.harness.engine.liveness.slow_machine_detection import PROMPT, Control
 from gauntlet.harness.engine.planning.prepare import PreparedRun
 from gauntlet.harness.engine.recorder import RunClock
 from gauntlet.harness.known_bugs.matching import affecting

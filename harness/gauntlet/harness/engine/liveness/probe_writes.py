@@ -23,10 +23,10 @@ from gauntlet.api.errors import NO_SPACE, RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.checkers.service.downtime import is_full_on_purpose
 from gauntlet.harness.confinement.claim import Claim
-from gauntlet.harness.engine.liveness.trial_clients import Trials
+from gauntlet.harness.engine.liveness.trial_runner import Trials
 from gauntlet.harness.engine.planning.epochs import has_own_classes
 from gauntlet.harness.targets.deadlines import ELECTION_SECONDS
-from gauntlet.harness.tools.tasks import ended
+from gauntlet.harness.tools.cancel_safe_asyncio import ended
 from gauntlet.workloads.client import Avoided, Client, compare, get, put
 
 _PUT: Final = "KV/Put"

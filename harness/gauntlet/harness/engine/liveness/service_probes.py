@@ -16,7 +16,7 @@ from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.messages import v3electionpb
 from gauntlet.checkers.facts import Facts
 from gauntlet.harness.engine.clients.store_watch import StoreWatch
-from gauntlet.harness.engine.liveness.running_history_summary import Observed
+from gauntlet.harness.engine.liveness.state_for_audit import Observed
 from gauntlet.harness.engine.load.services_used import CANCEL, NOTIFY, PROGRESS, Usage, is_no_verdict
 from gauntlet.harness.engine.planning.prepare import PreparedRun
 from gauntlet.harness.known_bugs.entry import KnownBug
@@ -31,7 +31,7 @@ from gauntlet.harness.known_bugs.table import HANGS_AFTER_A_DENIAL, KEEPS_ABANDO
 from gauntlet.harness.records.schema import EARLIER_SPEED, LEASE_EXPIRY
 from gauntlet.harness.settings.etcd_settings_parser import read_settings
 from gauntlet.harness.targets.base import examination_of
-from gauntlet.harness.tools.tasks import ended
+from gauntlet.harness.tools.cancel_safe_asyncio import ended
 from gauntlet.workloads.client import Avoided, Client, Stream, compare, put
 from gauntlet.workloads.recipes import ByService
 from gauntlet.workloads.workload import together

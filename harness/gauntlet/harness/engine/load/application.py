@@ -16,10 +16,10 @@ from gauntlet.checkers.codes import Code
 from gauntlet.checkers.etcd.watches import order
 from gauntlet.harness.application.cluster_access import access, address
 from gauntlet.harness.application.connection_faults import Gate
-from gauntlet.harness.application.connection_routes import HOST as LOOPBACK
-from gauntlet.harness.application.connection_routes import Dialers, own_links, process_name
 from gauntlet.harness.application.learned_activities import LONGEST_TTL, Habits
 from gauntlet.harness.application.output import Output, last_lines, log_of
+from gauntlet.harness.application.per_process_links import HOST as LOOPBACK
+from gauntlet.harness.application.per_process_links import Dialers, own_links, process_name
 from gauntlet.harness.application.process import (
     ADDRESSES,
     COPY,
@@ -47,7 +47,7 @@ from gauntlet.harness.records.schema import Lapse, Members, Recovered
 from gauntlet.harness.targets.base import TargetError
 from gauntlet.harness.targets.links import Links
 from gauntlet.harness.targets.network.socket_owner import Address
-from gauntlet.harness.tools.tasks import ended, shielded
+from gauntlet.harness.tools.cancel_safe_asyncio import ended, shielded
 from gauntlet.harness.transport.load_credentials import Credentials
 from gauntlet.workloads.client import ALL, Client
 

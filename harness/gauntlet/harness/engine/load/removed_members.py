@@ -17,7 +17,7 @@ from gauntlet.harness.faults.observers.status_poller import MemberObserver, Memb
 from gauntlet.harness.targets.base import Target, examination_of
 from gauntlet.harness.targets.external.examination.query_member import ASK_SECONDS
 from gauntlet.harness.targets.private_state import state_of
-from gauntlet.harness.tools.tasks import shielded
+from gauntlet.harness.tools.cancel_safe_asyncio import shielded
 
 _PAUSE: Final = 0.5
 

@@ -9,7 +9,7 @@ from functools import cached_property, partial
 from typing import Any, Final
 
 from gauntlet.checkers.facts import Facts
-from gauntlet.harness.confinement.guard import Guard
+from gauntlet.harness.confinement.request_allow_list import Guard
 from gauntlet.harness.engine.clients.pool import ClientPool
 from gauntlet.harness.engine.load.epoch_keys import epoch_prefix
 from gauntlet.harness.engine.load.required_rpc_tracker import Evidence
@@ -25,7 +25,7 @@ from gauntlet.harness.records.schema import Clients
 from gauntlet.harness.targets import PROCESS
 from gauntlet.harness.targets.external.is_etcd import is_another_store
 from gauntlet.harness.targets.private_state import state_of
-from gauntlet.harness.tools.tasks import ended, raise_errors
+from gauntlet.harness.tools.cancel_safe_asyncio import ended, raise_errors
 from gauntlet.workloads.chase import PROBING, Chaser, Probing
 from gauntlet.workloads.client import Client
 from gauntlet.workloads.long_lived import LongLived

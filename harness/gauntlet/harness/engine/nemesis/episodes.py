@@ -1,4 +1,4 @@
-"""Runs the episodes of a run (faults/planning/episode.py), one after the other.
+"""Runs the episodes of a run (faults/planning/breakpoint_episode.py), one after the other.
 
 An episode is a short experiment: a stimulus makes a member do something, an action interrupts it, and an
 audit looks for damage.
@@ -33,12 +33,20 @@ from gauntlet.harness.faults.fault import observed_leader
 from gauntlet.harness.faults.injection.injector import Inject
 from gauntlet.harness.faults.kinds.process import until_it_serves
 from gauntlet.harness.faults.planning import adapt_for_episode
-from gauntlet.harness.faults.planning.episode import FAIL, FOLLOWER, LEADER, OTHER, Episode, Fail, Trap
+from gauntlet.harness.faults.planning.breakpoint_episode import (
+    FAIL,
+    FOLLOWER,
+    LEADER,
+    OTHER,
+    Episode,
+    Fail,
+    Trap,
+)
 from gauntlet.harness.faults.planning.plan_generator import PlannedFault
 from gauntlet.harness.records.schema import Played
 from gauntlet.harness.targets.deadlines import deadlines_of
 from gauntlet.harness.targets.private_state import state_of
-from gauntlet.harness.tools.tasks import ended, raise_errors, wait_until
+from gauntlet.harness.tools.cancel_safe_asyncio import ended, raise_errors, wait_until
 from gauntlet.workloads.maintenance import Maintenance
 from gauntlet.workloads.workload import has_begun, steps_of, take_step
 

@@ -15,7 +15,7 @@ from gauntlet.harness.engine.nemesis.base import OVERTIME, Nemesis
 from gauntlet.harness.faults.fault import ROOT
 from gauntlet.harness.faults.injection.scenario_controlled_faults import Blocks
 from gauntlet.harness.targets.current_members import death_in, follow_membership
-from gauntlet.harness.tools.tasks import wait_until
+from gauntlet.harness.tools.cancel_safe_asyncio import wait_until
 from gauntlet.workloads.client import Avoided, compare, put
 from gauntlet.workloads.workload import has_begun
 

@@ -15,7 +15,7 @@ from gauntlet.harness.plan import DEFAULT, Plan
 from gauntlet.harness.targets.base import NETWORK, PACKETS, PEER_NETWORK, PEER_PACKETS, Target
 from gauntlet.harness.targets.links import CLIENT, PEER
 from gauntlet.harness.targets.needs import ALL_LINKS, Needs
-from gauntlet.harness.targets.provision import lacks
+from gauntlet.harness.targets.target_from_options import lacks
 from gauntlet.harness.text.redaction import redact
 from gauntlet.workloads.registry import BUILT_IN
 from gauntlet.workloads.workload import Swarm, Workload, declared_needs

@@ -10,7 +10,7 @@ from gauntlet.harness.errors import unknown
 from gauntlet.harness.faults import known_faults, parse_faults
 from gauntlet.harness.faults.declaration import declaration_of
 from gauntlet.harness.faults.fault import Fault
-from gauntlet.harness.faults.planning.episode import FAIL
+from gauntlet.harness.faults.planning.breakpoint_episode import FAIL
 from gauntlet.harness.faults.planning.plan_generator import LONG
 from gauntlet.harness.faults.planning.request import variant_of
 from gauntlet.harness.plan import FaultUnavailable, NotPossible, Plan, PlanError, option_of

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from enum import Enum
 
-from gauntlet.harness.faults.planning.episode import Episode
+from gauntlet.harness.faults.planning.breakpoint_episode import Episode
 from gauntlet.harness.plan import NotPossible, Plan, PlanError
 
 

@@ -56,7 +56,7 @@ from gauntlet.harness.settings.store_profile import Profile, read_profile
 from gauntlet.harness.targets import Target
 from gauntlet.harness.targets.local.etcd_proxies import LEASING
 from gauntlet.harness.targets.needs import ALL_LINKS, Needs
-from gauntlet.harness.targets.provision import provide
+from gauntlet.harness.targets.target_from_options import provide
 from gauntlet.harness.text.redaction import REDACTED
 from gauntlet.harness.tools.machine_load import require_posix
 from gauntlet.workloads.client import PATHS

@@ -23,7 +23,7 @@ from gauntlet.harness.settings.facts_for_checks import (
 )
 from gauntlet.harness.targets.base import Target, examination_of
 from gauntlet.harness.targets.external.is_etcd import identified_versions
-from gauntlet.harness.targets.provision import settings_of
+from gauntlet.harness.targets.target_from_options import settings_of
 from gauntlet.harness.text.redaction import redact_arguments
 from gauntlet.harness.tools.cache import cached
 from msgspec import to_builtins

@@ -15,17 +15,17 @@ from gauntlet.checkers.facts import Facts
 from gauntlet.harness.confinement.claim import Claim, claimed
 from gauntlet.harness.engine.audit.audit import Audit
 from gauntlet.harness.engine.audit.member_state_queries import Steps
-from gauntlet.harness.engine.clients.compaction_probe import CompactionProbe
+from gauntlet.harness.engine.clients.compacted_revision_tracker import CompactionProbe
 from gauntlet.harness.engine.clients.direct_connections import WATCH_SECONDS, Connections
 from gauntlet.harness.engine.clients.election_timeout import add_to_facts, election_timeout
+from gauntlet.harness.engine.clients.member_leak_check import leftovers, levels
 from gauntlet.harness.engine.clients.pool import CONNECT_SECONDS, ClientPool
-from gauntlet.harness.engine.clients.resource_leaks import leftovers, levels
 from gauntlet.harness.engine.live_run import LiveRun
 from gauntlet.harness.engine.liveness.failover_check import FailoverWatch
 from gauntlet.harness.engine.liveness.outage_probe import QuorumProbe, measures_outages
 from gauntlet.harness.engine.liveness.probe_writes import ServiceWrites
-from gauntlet.harness.engine.liveness.running_history_summary import Observed
-from gauntlet.harness.engine.liveness.trial_clients import Trials
+from gauntlet.harness.engine.liveness.state_for_audit import Observed
+from gauntlet.harness.engine.liveness.trial_runner import Trials
 from gauntlet.harness.engine.load.application import Application
 from gauntlet.harness.engine.load.removed_members import follow_departures
 from gauntlet.harness.engine.load.workloads import Load
@@ -54,7 +54,7 @@ from gauntlet.harness.targets.links import peer_links_of
 from gauntlet.harness.targets.member import avoid_bugs
 from gauntlet.harness.targets.private_state import state_of
 from gauntlet.harness.text.redaction import redact_json
-from gauntlet.harness.tools.tasks import ended
+from gauntlet.harness.tools.cancel_safe_asyncio import ended
 from msgspec.structs import replace
 
 

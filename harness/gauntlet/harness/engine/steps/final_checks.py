@@ -20,7 +20,7 @@ from gauntlet.harness.engine.live_run import LiveRun
 from gauntlet.harness.engine.liveness.reclaimed_space import Space, batch_limit
 from gauntlet.harness.engine.nemesis.base import Nemesis
 from gauntlet.harness.engine.recording.facts_before_load import save_facts
-from gauntlet.harness.records.examination import VoterState
+from gauntlet.harness.records.external_cluster_status import VoterState
 from gauntlet.harness.records.schema import Examined
 from gauntlet.harness.targets.capabilities import PROCESS
 from gauntlet.harness.targets.deadlines import deadlines_of

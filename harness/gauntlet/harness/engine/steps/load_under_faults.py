@@ -15,12 +15,12 @@ from gauntlet.harness.engine.live_run import LiveRun
 from gauntlet.harness.engine.nemesis.base import OVERTIME, Nemesis
 from gauntlet.harness.engine.progress import LOAD, Stopped
 from gauntlet.harness.engine.recorder import RunClock
-from gauntlet.harness.engine.steps.epoch_boundaries import BACKLOG, Borders
+from gauntlet.harness.engine.steps.split_history import BACKLOG, Borders
 from gauntlet.harness.faults.injection.schedule import still_owed
 from gauntlet.harness.targets.deadlines import deadlines_of
 from gauntlet.harness.targets.errors import TargetError
 from gauntlet.harness.targets.external.is_etcd import is_another_store
-from gauntlet.harness.tools.tasks import ended, raise_errors, wait_until
+from gauntlet.harness.tools.cancel_safe_asyncio import ended, raise_errors, wait_until
 
 UNDO_SECONDS = 5.0  # at the very end, for an `undo` of the user's that still fails
 _USUAL_RECOVERY: Final = 2.0  # seconds

@@ -13,7 +13,8 @@ Rules:
 8. No fault begins while a user's command is being undone. An `undo` that fails is tried again while the
    load goes on, and for at least the time of a recovery. Then the phase fails, and the rest is left to
    `keep_undoing`.
-9. The replacement of a hung Toxiproxy is recorded with the faults of its phase (toxiproxy_restarts.py).
+9. The replacement of a hung Toxiproxy is recorded with the faults of its phase
+   (record_toxiproxy_restarts.py).
 10. A fault lasts as planned from when it is in force, however late that is.
 11. If the quorum that the faults leave does not serve in time, all are healed at once, and none begins again.
 12. The delay of a sharp phase is started and healed like a fault, but is not among the `records`
@@ -40,13 +41,13 @@ from gauntlet.harness.faults.fault import (
     observer_of,
 )
 from gauntlet.harness.faults.injection.record import crashed_by, processes_of, record_of, words_of
-from gauntlet.harness.faults.injection.toxiproxy_restarts import Replacements
+from gauntlet.harness.faults.injection.record_toxiproxy_restarts import Replacements
 from gauntlet.harness.faults.injector_dependencies import Clock, Writer
 from gauntlet.harness.faults.planning.plan_generator import FailoverFault, HeldFault, PlannedFault
 from gauntlet.harness.targets.deadlines import deadlines_of
 from gauntlet.harness.targets.errors import TargetError
 from gauntlet.harness.text.redaction import redact_json
-from gauntlet.harness.tools.tasks import ended, raise_errors, shielded, wait_until
+from gauntlet.harness.tools.cancel_safe_asyncio import ended, raise_errors, shielded, wait_until
 from gauntlet.harness.tools.watchdog import retry_pauses
 
 _HEALING = 2.0  # seconds that it may take

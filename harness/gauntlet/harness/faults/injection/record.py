@@ -10,7 +10,7 @@ from gauntlet.harness.faults.declaration import declaration_of, is_built_in
 from gauntlet.harness.faults.fault import Fault, as_meant, ignored_causes
 from gauntlet.harness.faults.member_roles import LEADER
 from gauntlet.harness.targets.base import CLOCK, Target
-from gauntlet.harness.targets.machine.pause_intervals import stops_of
+from gauntlet.harness.targets.machine.fault_injection_pauses import stops_of
 
 
 def record_of(fault: Fault, start: int, end: int, evidence: Mapping[str, Any]) -> dict[str, Any]:

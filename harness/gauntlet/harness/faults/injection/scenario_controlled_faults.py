@@ -29,7 +29,7 @@ from gauntlet.harness.faults.planning.request import FaultRequest
 from gauntlet.harness.targets.base import TargetError, wait_for_members
 from gauntlet.harness.targets.current_members import death_in
 from gauntlet.harness.targets.deadlines import deadlines_of
-from gauntlet.harness.tools.tasks import ended, shielded
+from gauntlet.harness.tools.cancel_safe_asyncio import ended, shielded
 from gauntlet.workloads.client import Client
 
 

@@ -30,7 +30,7 @@ from gauntlet.harness.faults.key_writes import write
 from gauntlet.harness.faults.kinds.membership import Newcomer
 from gauntlet.harness.targets.base import FILES, PROCESS, NotServing
 from gauntlet.harness.targets.deadlines import deadlines_of
-from gauntlet.harness.tools.tasks import ended, wait_until
+from gauntlet.harness.tools.cancel_safe_asyncio import ended, wait_until
 
 KEY: Final = "/gauntlet/admin"
 ASK_SECONDS: Final = 5.0

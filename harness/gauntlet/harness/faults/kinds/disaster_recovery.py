@@ -51,7 +51,7 @@ from gauntlet.harness.targets.member import last_failure
 from gauntlet.harness.targets.needs import ALL_LINKS
 from gauntlet.harness.targets.snapshot_restore import Restoration
 from gauntlet.harness.text.member_log import RESTORED
-from gauntlet.harness.tools.tasks import shielded
+from gauntlet.harness.tools.cancel_safe_asyncio import shielded
 
 if TYPE_CHECKING:
     from gauntlet.harness.targets.local.member import LocalMember

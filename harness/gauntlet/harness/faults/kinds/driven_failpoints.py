@@ -26,8 +26,8 @@ from gauntlet.harness.faults.fault import (
 )
 from gauntlet.harness.faults.key_writes import write
 from gauntlet.harness.faults.kinds.failpoint_arming import ArmedPoint, effects_of, points_of
+from gauntlet.harness.faults.kinds.follower_snapshot_catchup import BACK_SECONDS, KEYS, SnapshotRecovery
 from gauntlet.harness.faults.kinds.process import Kill
-from gauntlet.harness.faults.kinds.snapshot_recovery import BACK_SECONDS, KEYS, SnapshotRecovery
 from gauntlet.harness.targets.base import FAILPOINTS, Member
 
 ANY: Final = "any"  # for a point: the seed draws among those that the member has

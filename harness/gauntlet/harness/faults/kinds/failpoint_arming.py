@@ -24,7 +24,7 @@ from gauntlet.harness.faults.fault import Causes, Fault, FaultContext, Params, R
 from gauntlet.harness.targets.base import FAILPOINTS, Member, TargetError
 from gauntlet.harness.targets.current_members import member_or_spare
 from gauntlet.harness.targets.member_parts import FailpointProcess
-from gauntlet.harness.tools.tasks import ended, wait_until
+from gauntlet.harness.tools.cancel_safe_asyncio import ended, wait_until
 
 WAKE_SECONDS: Final = 60.0  # for a member that sleeps, or that another fault has stopped
 _DYING_SECONDS: Final = 0.3  # from a panic to the end of its process

@@ -43,7 +43,7 @@ from gauntlet.harness.targets.base import (
 from gauntlet.harness.targets.deadlines import deadlines_of
 from gauntlet.harness.targets.machine.data_files import data_of, holds_data
 from gauntlet.harness.targets.machine.simultaneous_power_loss import PowerFailure, lose_power_in
-from gauntlet.harness.tools.tasks import shielded
+from gauntlet.harness.tools.cancel_safe_asyncio import shielded
 
 AT_ONCE: Final = -1  # as the `syncs` of `power`: it waits for no sync
 NO_DATA: Final = "its folder holds no data, so it was only killed"  # in the proof of `power`

@@ -39,7 +39,7 @@ from gauntlet.harness.targets.links import (
     Toxic,
     peer_links_of,
 )
-from gauntlet.harness.tools.tasks import ended
+from gauntlet.harness.tools.cancel_safe_asyncio import ended
 from gauntlet.harness.toxiproxy.toxic_schema import DOWNSTREAM, UPSTREAM
 
 PROBED = 2  # links that are asked something, before and after

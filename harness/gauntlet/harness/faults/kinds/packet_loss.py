@@ -17,7 +17,7 @@ from gauntlet.harness.targets.base import PACKETS, PEER_PACKETS, TargetError
 from gauntlet.harness.targets.links import BACKEND, CLIENT, PEER, Link
 from gauntlet.harness.targets.network import packet_loss
 from gauntlet.harness.targets.network.packet_loss import End
-from gauntlet.harness.tools.tasks import ended, shielded
+from gauntlet.harness.tools.cancel_safe_asyncio import ended, shielded
 
 T = TypeVar("T")
 

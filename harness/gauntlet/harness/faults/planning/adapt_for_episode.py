@@ -9,8 +9,8 @@ from gauntlet.harness.faults.declaration import is_built_in
 from gauntlet.harness.faults.fault import Fault
 from gauntlet.harness.faults.kinds.admin import Repeated
 from gauntlet.harness.faults.kinds.disaster_recovery import CRASH, Disaster
+from gauntlet.harness.faults.kinds.follower_snapshot_catchup import SnapshotRecovery
 from gauntlet.harness.faults.kinds.process import Kill, ProcessFault, Restart
-from gauntlet.harness.faults.kinds.snapshot_recovery import SnapshotRecovery
 from gauntlet.harness.faults.planning.hasty_procedures import sometimes_hasty
 from gauntlet.harness.faults.planning.plan_generator import PlannedFault
 

@@ -15,7 +15,14 @@ from random import Random
 from typing import Final
 
 from gauntlet.harness.faults.fault import Fault, Params
-from gauntlet.harness.faults.kinds import driven_failpoints, leaderless, legacy, machine, network, process
+from gauntlet.harness.faults.kinds import (
+    driven_failpoints,
+    legacy,
+    machine,
+    network,
+    process,
+    require_leader_streams,
+)
 from gauntlet.harness.faults.member_roles import LEADER
 from gauntlet.harness.faults.planning.first_faults import is_mild
 from gauntlet.harness.faults.planning.plan_generator import FailoverFault, FaultPlan, Phase, PlannedFault
@@ -31,7 +38,7 @@ HOLDING: Final[Mapping[type[Fault], Params]] = {
     process.Kill: {},
     machine.Power: {},
     driven_failpoints.CrashAt: {},
-    leaderless.Leaderless: {},
+    require_leader_streams.Leaderless: {},
     process.Restart: {"rolling": False},
     shell.Kill: {},
 }

@@ -23,10 +23,10 @@ from typing import Any, Final
 
 from gauntlet.harness.faults.fault import Fault
 from gauntlet.harness.faults.kinds.admin import Compact, Defragment
+from gauntlet.harness.faults.kinds.follower_snapshot_catchup import SnapshotRecovery
 from gauntlet.harness.faults.kinds.machine import Power
 from gauntlet.harness.faults.kinds.network import Isolate, Latency
 from gauntlet.harness.faults.kinds.process import Kill
-from gauntlet.harness.faults.kinds.snapshot_recovery import SnapshotRecovery
 from gauntlet.harness.faults.member_roles import FOLLOWER, LEADER
 
 ALL_CRASH: Final = 1 / 3  # the share of runs

@@ -23,7 +23,7 @@ from gauntlet.harness.faults.shell.find_member_process import Machine, Wanted, s
 from gauntlet.harness.faults.shell.heartbeat import Hold, Steps
 from gauntlet.harness.faults.shell.member_machine_shell import Shell
 from gauntlet.harness.faults.shell.placeholders import fill_shell, values_of
-from gauntlet.harness.records.examination import ListedMember
+from gauntlet.harness.records.external_cluster_status import ListedMember
 from gauntlet.harness.targets.base import SHELL, TargetError, examination_of
 
 if TYPE_CHECKING:

@@ -23,7 +23,7 @@ from urllib.parse import urlsplit
 from gauntlet.harness.errors import printable
 from gauntlet.harness.faults.fault import Refused
 from gauntlet.harness.faults.shell.member_machine_shell import MARK, OPEN_SECONDS, Shell, plain_word
-from gauntlet.harness.records.examination import ListedMember
+from gauntlet.harness.records.external_cluster_status import ListedMember
 from gauntlet.harness.targets.base import TargetError
 
 Address = IPv4Address | IPv6Address

@@ -26,7 +26,7 @@ from gauntlet.harness.errors import printable
 from gauntlet.harness.faults.shell.find_member_process import SETUP
 from gauntlet.harness.faults.shell.member_machine_shell import MARK, OPEN_SECONDS, Reply, Shell, ShellLost
 from gauntlet.harness.targets.base import TargetError
-from gauntlet.harness.tools.tasks import ended
+from gauntlet.harness.tools.cancel_safe_asyncio import ended
 
 SILENCE_SECONDS: Final = 5
 DEADLINE_SECONDS: Final = 10

@@ -89,8 +89,8 @@ from gauntlet.harness.targets.network.peer_switchboard_client import (
     SwitchboardError,
 )
 from gauntlet.harness.text.member_log import crash_excerpt
+from gauntlet.harness.tools.cancel_safe_asyncio import shielded
 from gauntlet.harness.tools.ports import PortPool
-from gauntlet.harness.tools.tasks import shielded
 from gauntlet.harness.tools.watchdog import guard_directory
 from gauntlet.harness.toxiproxy.launch import OURS, ToxiproxyServer, ToxiproxySpecError, start_toxiproxy
 from gauntlet.harness.toxiproxy.launch import check_spec as check_toxiproxy

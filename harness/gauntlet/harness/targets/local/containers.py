@@ -54,9 +54,9 @@ from gauntlet.harness.targets.local.startup_log_diagnosis import (
 from gauntlet.harness.targets.member_parts import Process
 from gauntlet.harness.text.member_log import crash_excerpt
 from gauntlet.harness.tools.cache import is_program
+from gauntlet.harness.tools.cancel_safe_asyncio import shielded
 from gauntlet.harness.tools.find import architecture_variables, etcd_version_in, find_toxiproxy
 from gauntlet.harness.tools.ports import PortPool
-from gauntlet.harness.tools.tasks import shielded
 from gauntlet.harness.toxiproxy.client import Toxiproxy, ToxiproxyUnreachable
 from gauntlet.harness.toxiproxy.launch import TOKEN_VARIABLE
 

@@ -39,9 +39,9 @@ from gauntlet.harness.targets.local.member_programs import installed_instead, pr
 from gauntlet.harness.targets.member import note_health
 from gauntlet.harness.targets.private_state import state_of
 from gauntlet.harness.text.member_log import crash_excerpt
+from gauntlet.harness.tools.cancel_safe_asyncio import shielded
 from gauntlet.harness.tools.ports import PortPool
 from gauntlet.harness.tools.spawn import Child, spawn, tail
-from gauntlet.harness.tools.tasks import shielded
 from gauntlet.harness.transport.tls import Tls
 
 if TYPE_CHECKING:

@@ -38,7 +38,7 @@ from gauntlet.harness.targets.machine.data_files import (
     log_of,
     tear_log,
 )
-from gauntlet.harness.targets.machine.pause_intervals import Stops
+from gauntlet.harness.targets.machine.fault_injection_pauses import Stops
 from gauntlet.harness.targets.machine.simultaneous_power_loss import PowerFailure, SharedPowerDisk
 from gauntlet.harness.targets.machine.strace_disk_faults import Disk as DiskTracer
 from gauntlet.harness.targets.member import avoids_bug
@@ -56,9 +56,9 @@ from gauntlet.harness.targets.member_parts import (
     UpgradableProcess,
 )
 from gauntlet.harness.text.member_log import DAMAGED, MENDED, NEW_SETTINGS, RESTORED, START_OVER
+from gauntlet.harness.tools.cancel_safe_asyncio import shielded
 from gauntlet.harness.tools.process_info import open_files, process_state
 from gauntlet.harness.tools.spawn import Child, spawn, tail
-from gauntlet.harness.tools.tasks import shielded
 
 HOST = "127.0.0.1"
 DELAYING = "locks-delay"  # Instrumented members delay their locks while this file exists.

@@ -3,7 +3,7 @@
 Rules:
 1. etcd refuses to start with a flag and a variable for one setting. So a user's variable gives way to the
    flags of the plan, and Gauntlet's own variables give way to whatever the user sets.
-2. A config file is merged (config_file.py).
+2. A config file is merged (merge_config_file.py).
 3. A setting with which Gauntlet or the other members could not reach the member is refused.
 4. Members of one machine that are given one address for HTTP or metrics each get a port of their own.
    So does one that is given `ANY_PORT`, because Gauntlet has to know where it listens.
@@ -27,7 +27,8 @@ from gauntlet.harness.settings.etcd_settings_parser import (
 )
 from gauntlet.harness.targets.base import TargetOptions
 from gauntlet.harness.targets.errors import TargetSpecError
-from gauntlet.harness.targets.local.config_file import (
+from gauntlet.harness.targets.local.member_programs import MemberPlan, Program, as_spelled, release
+from gauntlet.harness.targets.local.merge_config_file import (
     CATCH_UP,
     OF_THE_DEPLOYMENT,
     WITHOUT_A_KEY,
@@ -35,7 +36,6 @@ from gauntlet.harness.targets.local.config_file import (
     merged_config,
     read_config,
 )
-from gauntlet.harness.targets.local.member_programs import MemberPlan, Program, as_spelled, release
 from gauntlet.harness.targets.local.short_raft_log import short_log
 from gauntlet.harness.tools.watchdog import scratch
 

@@ -9,7 +9,7 @@ from abc import abstractmethod
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
-from gauntlet.harness.targets.machine.pause_intervals import Stops
+from gauntlet.harness.targets.machine.fault_injection_pauses import Stops
 from gauntlet.harness.targets.member import Member, find_part
 from gauntlet.harness.targets.member_parts import VolatileDisk
 

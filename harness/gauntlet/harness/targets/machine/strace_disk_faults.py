@@ -18,7 +18,7 @@ from pathlib import Path
 from random import Random
 
 from gauntlet.harness.targets.base import DiskCounts, TargetError
-from gauntlet.harness.targets.machine import strace_parser as trace
+from gauntlet.harness.targets.machine import strace_write_tracker as trace
 from gauntlet.harness.targets.machine.clock import of_threads, stands
 from gauntlet.harness.targets.machine.simultaneous_power_loss import PowerFailure
 from gauntlet.harness.targets.machine.unsynced_file import LOST, in_words

@@ -22,7 +22,7 @@ from typing import Any, Final
 from gauntlet.api.errors import Code, RpcError
 from gauntlet.harness.client import EtcdClient
 from gauntlet.harness.errors import counted
-from gauntlet.harness.records.examination import Comparison, Difference, State
+from gauntlet.harness.records.external_cluster_status import Comparison, Difference, State
 from gauntlet.harness.records.schema import Hashes
 from gauntlet.harness.targets.external.examination.hashes import compare_hashes
 from gauntlet.harness.targets.external.examination.replicated_state_reader import (

@@ -10,7 +10,7 @@ import ssl
 from contextlib import closing, suppress
 from typing import Final
 
-from gauntlet.harness.records.examination import Problem, Severity
+from gauntlet.harness.records.external_cluster_status import Problem, Severity
 from gauntlet.harness.transport.load_credentials import SKIP_VERIFY
 from gauntlet.harness.transport.tls import Tls
 

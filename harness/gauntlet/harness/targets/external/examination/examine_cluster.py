@@ -2,7 +2,7 @@
 
 Each endpoint gets several connections, because a load balancer leads them to different members. Then every
 member that was reached is read a few more times, which gives its latency and its state (voter_states.py). The
-same connections then serve to compare those that claim one ID (duplicate_members.py), and the members
+same connections then serve to compare those that claim one ID (duplicate_member_ids.py), and the members
 (compare_members.py).
 """
 
@@ -20,7 +20,7 @@ from gauntlet.api.errors import AUTH_FAILED, RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.client import EtcdClient
 from gauntlet.harness.known_bugs.table import BY_REFERENCE
-from gauntlet.harness.records.examination import (
+from gauntlet.harness.records.external_cluster_status import (
     STATUS_DENIED,
     Endpoint,
     Examination,
@@ -32,7 +32,7 @@ from gauntlet.harness.records.examination import (
 )
 from gauntlet.harness.settings.target_spec import Version
 from gauntlet.harness.targets.base import Member, Target, examination_of
-from gauntlet.harness.targets.external.examination import duplicate_members
+from gauntlet.harness.targets.external.examination import duplicate_member_ids
 from gauntlet.harness.targets.external.examination.compare_members import compare_keys, compare_state
 from gauntlet.harness.targets.external.examination.connection_errors import (
     CHECK_THE_SPELLING,
@@ -420,8 +420,8 @@ async def _twins(found: Examination, lookout: Lookout, contacts: Sequence[_Conta
             call = partial(lookout.call_within, contact.client)
             connections[StateReader(name, member.id, call, lookout.key, "it is not needed")] = contact.client
         size = max(contact.first.known_status.dbSizeInUse for contact in claims)
-        with_keys = len(found.voters) == 1 and 0 < size <= duplicate_members.MOST_HASHED
-        if difference := await duplicate_members.how_they_differ(connections, with_keys):
+        with_keys = len(found.voters) == 1 and 0 < size <= duplicate_member_ids.MOST_HASHED
+        if difference := await duplicate_member_ids.how_they_differ(connections, with_keys):
             cause = f"separate servers claim to be the member {member.id:x} ({difference})"
             return Problem(Severity.FATAL, cause, _JOIN_THEM)
         return None

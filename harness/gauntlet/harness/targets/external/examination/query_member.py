@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from gauntlet.api.errors import Code, RpcError
 from gauntlet.api.messages import etcdserverpb as pb
-from gauntlet.harness.records.examination import ListedMember
+from gauntlet.harness.records.external_cluster_status import ListedMember
 from gauntlet.harness.settings.external_limits import probe_key
 from gauntlet.harness.targets.base import Target, examination_of
 from gauntlet.harness.targets.external.unrecorded_client import Session

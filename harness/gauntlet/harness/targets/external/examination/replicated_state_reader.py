@@ -25,7 +25,7 @@ from typing import Any, Final, Self
 from gauntlet.api import errors
 from gauntlet.api.errors import Code, RpcError
 from gauntlet.api.messages import etcdserverpb as pb
-from gauntlet.harness.records.examination import State
+from gauntlet.harness.records.external_cluster_status import State
 from gauntlet.harness.targets.external.examination.query_member import Call, is_denial
 from gauntlet.harness.targets.grpc_only_member import not_offered
 from gauntlet.workloads.workload import together

@@ -6,7 +6,13 @@ import math
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from gauntlet.harness.records.examination import SLOW_DISK_REMEDY, Examination, Problem, Responder, Severity
+from gauntlet.harness.records.external_cluster_status import (
+    SLOW_DISK_REMEDY,
+    Examination,
+    Problem,
+    Responder,
+    Severity,
+)
 from gauntlet.harness.settings.external_limits import in_mib
 from gauntlet.harness.targets.metrics import Metrics
 

@@ -6,7 +6,13 @@ from collections.abc import Iterator
 from typing import Final
 
 from gauntlet.harness.errors import counted, printable
-from gauntlet.harness.records.examination import Endpoint, Examination, Responder, Severity, VoterState
+from gauntlet.harness.records.external_cluster_status import (
+    Endpoint,
+    Examination,
+    Responder,
+    Severity,
+    VoterState,
+)
 from gauntlet.harness.settings.external_limits import MIB
 
 HEADINGS: Final = ("endpoint", "member", "role", "version", "revision", "latency", "size/quota", "sync")

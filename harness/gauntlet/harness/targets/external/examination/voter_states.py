@@ -20,7 +20,13 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from gauntlet.harness.errors import printable
-from gauntlet.harness.records.examination import Examination, ListedMember, Problem, Severity, VoterState
+from gauntlet.harness.records.external_cluster_status import (
+    Examination,
+    ListedMember,
+    Problem,
+    Severity,
+    VoterState,
+)
 from gauntlet.harness.targets.base import Target
 from gauntlet.harness.targets.external.examination.query_member import Sighting, connected_members
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from typing import Final
 
-from gauntlet.harness.records.examination import Examination, Severity, in_a_line
+from gauntlet.harness.records.external_cluster_status import Examination, Severity, in_a_line
 from gauntlet.harness.targets.base import NotServing, Target, TargetError
 from gauntlet.harness.targets.external.examination import table
 from gauntlet.harness.targets.external.examination.examine_cluster import surveyed

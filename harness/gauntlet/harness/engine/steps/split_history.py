@@ -29,7 +29,7 @@ from gauntlet.harness.engine.recording.stream_carryover import Line
 from gauntlet.harness.faults import Phase
 from gauntlet.harness.records.schema import Border
 from gauntlet.harness.text.redaction import redact_json
-from gauntlet.harness.tools.tasks import ended, wait_until
+from gauntlet.harness.tools.cancel_safe_asyncio import ended, wait_until
 from gauntlet.workloads.client import Avoided, Client
 
 EPOCH_BYTES = 50_000_000  # of history, at which an epoch ends early: its checks need four times that

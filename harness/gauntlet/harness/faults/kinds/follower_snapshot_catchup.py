@@ -28,7 +28,7 @@ from gauntlet.harness.faults.kinds.process import wake
 from gauntlet.harness.targets.base import PATIENCE, PEER_NETWORK, Member
 from gauntlet.harness.targets.deadlines import deadlines_of
 from gauntlet.harness.targets.links import PEER, peer_links_of
-from gauntlet.harness.tools.tasks import ended
+from gauntlet.harness.tools.cancel_safe_asyncio import ended
 
 if TYPE_CHECKING:
     from gauntlet.workloads.client import Client

@@ -17,7 +17,7 @@ from gauntlet.harness.bench.channel import Dialer
 from gauntlet.harness.bench.loads import RANGE, SETUP_SECONDS, TXN, Sizes
 from gauntlet.harness.targets import Member
 from gauntlet.harness.targets.grpc_only_member import not_offered
-from gauntlet.harness.tools.tasks import ended
+from gauntlet.harness.tools.cancel_safe_asyncio import ended
 from google.protobuf.message import Message
 
 STATUS: Final = "/etcdserverpb.Maintenance/Status"

@@ -13,7 +13,7 @@ from gauntlet.harness.plan import FOR_APPLICATIONS, Plan
 from gauntlet.harness.records.rundir import RunDirectory
 from gauntlet.harness.records.schema import faults_of
 from gauntlet.harness.settings.project import STRICT_TESTS
-from gauntlet.harness.targets.provision import provide
+from gauntlet.harness.targets.target_from_options import provide
 from gauntlet.harness.testing import OF_THE_CLUSTER, plan_values
 from porcupine.search import Verdict
 

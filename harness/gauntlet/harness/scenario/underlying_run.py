@@ -16,7 +16,7 @@ from weakref import WeakSet
 
 from gauntlet.api.errors import Code, RpcError
 from gauntlet.checkers.registry import is_from_a_signal_handler
-from gauntlet.harness.application.connection_routes import process_name
+from gauntlet.harness.application.per_process_links import process_name
 from gauntlet.harness.engine.live_run import LiveRun
 from gauntlet.harness.engine.nemesis.scripted import Script
 from gauntlet.harness.errors import HarnessError, ScenarioError
@@ -24,13 +24,13 @@ from gauntlet.harness.faults.injection.scenario_controlled_faults import Blocks
 from gauntlet.harness.faults.kinds.process import wake
 from gauntlet.harness.records.rundir import RunDirectory
 from gauntlet.harness.records.schema import ScenarioRecord
-from gauntlet.harness.scenario.client_choice import Callers
-from gauntlet.harness.scenario.event_loop_drivers import Driver, InTurns
+from gauntlet.harness.scenario.client_pool import Callers
+from gauntlet.harness.scenario.event_loop_bridge import Driver, InTurns
 from gauntlet.harness.scenario.member_choice import MemberChoice
 from gauntlet.harness.scenario.named_clients import NamedClients
 from gauntlet.harness.targets import Target
 from gauntlet.harness.targets.current_members import without_members_down
-from gauntlet.harness.tools.tasks import ended, raise_errors
+from gauntlet.harness.tools.cancel_safe_asyncio import ended, raise_errors
 
 T = TypeVar("T")
 

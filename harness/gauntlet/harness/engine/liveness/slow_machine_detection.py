@@ -18,7 +18,7 @@ from gauntlet.harness.engine.load.services_used import Usage
 from gauntlet.harness.engine.planning.prepare import PreparedRun
 from gauntlet.harness.settings.external_limits import probe_key
 from gauntlet.harness.targets.base import examination_of
-from gauntlet.harness.tools.tasks import ended
+from gauntlet.harness.tools.cancel_safe_asyncio import ended
 
 LEAST_SECONDS: Final = 2.0  # of the first try of a request
 PROMPT: Final = 8  # times as fast as that is a healthy control

@@ -14,7 +14,7 @@ from typing import Any
 from gauntlet.api.errors import RpcError
 from gauntlet.harness.bench.background_activities import Scene
 from gauntlet.harness.bench.background_fault import FaultActivity
-from gauntlet.harness.bench.background_option import activities_of, companions_of
+from gauntlet.harness.bench.beside_option import activities_of, companions_of
 from gauntlet.harness.bench.cells import Part, parts_of
 from gauntlet.harness.bench.channel import Dialer, User
 from gauntlet.harness.bench.generators import BenchError
@@ -22,20 +22,20 @@ from gauntlet.harness.bench.operation_durations import TIMED
 from gauntlet.harness.bench.plan import BenchPlan
 from gauntlet.harness.bench.preloaded_keys import fill_mib, key_sets, keys_below
 from gauntlet.harness.bench.resource_meter import Cost, cost
-from gauntlet.harness.bench.setup_requests import find_leader, write_keys
+from gauntlet.harness.bench.unmeasured_requests import find_leader, write_keys
 from gauntlet.harness.confinement.claim import Claim, claim_cluster
 from gauntlet.harness.engine.clients.pool import turn_auth_on_unrecorded
 from gauntlet.harness.engine.planning.cluster_needs import GROWN
 from gauntlet.harness.errors import counted
 from gauntlet.harness.faults.fault import ROOT
-from gauntlet.harness.records.examination import Examination, Severity, in_a_line
+from gauntlet.harness.records.external_cluster_status import Examination, Severity, in_a_line
 from gauntlet.harness.settings.external_limits import PREFIX, new_run_prefix
 from gauntlet.harness.settings.target_spec import TargetSpec
 from gauntlet.harness.targets import NETWORK, Member, Target, TargetSpecError
 from gauntlet.harness.targets.base import examination_of
 from gauntlet.harness.targets.links import Toxic, with_spares
 from gauntlet.harness.targets.needs import ALL_LINKS, Needs
-from gauntlet.harness.targets.provision import lacks, provide
+from gauntlet.harness.targets.target_from_options import lacks, provide
 from gauntlet.harness.text.target_names import for_people
 from gauntlet.harness.toxiproxy.toxic_schema import DOWNSTREAM, UPSTREAM
 from gauntlet.harness.transport.load_credentials import Credentials

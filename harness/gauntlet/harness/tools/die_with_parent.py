@@ -1,6 +1,6 @@
 """A launcher script for spawn.py: arranges to be killed when the harness dies, then execs the program.
 
-    python -I -S spawn_launcher.py PARENT_PID FILES PROGRAM ARGUMENT...
+    python -I -S die_with_parent.py PARENT_PID FILES PROGRAM ARGUMENT...
 
 It imports little, because it delays the start of every member.
 """

@@ -14,7 +14,7 @@ from gauntlet.harness.bench.background_activities import ACTIVITIES, Activity
 from gauntlet.harness.bench.background_fault import FaultActivity, as_activity
 from gauntlet.harness.bench.loads import LOADS, Lists
 from gauntlet.harness.bench.plan import BenchPlanError
-from gauntlet.harness.bench.setup_requests import concurrently
+from gauntlet.harness.bench.unmeasured_requests import concurrently
 from gauntlet.harness.errors import unknown
 from gauntlet.harness.faults.registry import known_faults, parse_faults
 from gauntlet.workloads.workload import Workload

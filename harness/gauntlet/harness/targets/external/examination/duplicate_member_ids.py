@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from typing import Final
 
 from gauntlet.harness.client import EtcdClient
-from gauntlet.harness.records.examination import State
+from gauntlet.harness.records.external_cluster_status import State
 from gauntlet.harness.targets.external.examination.compare_members import compare_state
 from gauntlet.harness.targets.external.examination.hashes import compare_hashes
 from gauntlet.harness.targets.external.examination.replicated_state_reader import StateReader
