@@ -218,7 +218,8 @@ class Newcomer:
                 for line in filter(str.strip, piece.text.splitlines()):
                     is_timed = document == UNEDITED and line.startswith(TIMED_ROWS)
                     seeded = document != "README.md" and not is_timed
-                    assert is_printed(line, printed, seeded), f"not printed: {line}"
+                    is_measured = line.startswith("Too noisy to tell")  # another benchmark may conclude more
+                    assert is_measured or is_printed(line, printed, seeded), f"not printed: {line}"
                 printed = ""
             elif piece.kind == "python":
                 self.save(SAMPLE, piece.text)

@@ -128,6 +128,7 @@ def test_each_fault_takes_effect_and_is_healed(
     for name, point in asked:
         fault = known_faults()[name]
         params = fault.draw(Random(1), ["m3"]) | {"point": point, "passes": 0, "percent": 100}
+        params["more_entries"] = 1000  # a busy leader shortens its log long after it could
         phases.append(
             Phase(0.0, (PlannedFault(f"f{len(phases)}", fault, 0.0, 4.0 * (name == "sleep-at"), params),))
         )
