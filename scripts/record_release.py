@@ -46,7 +46,8 @@ def record_programs(checkout: Path, into: Path) -> None:
         (into / "readme" / f"{'test' if 'def test_' in block else 'example'}_{number}.py").write_text(block)
     for settings in checkout.glob("examples/*/pytest.ini"):
         shutil.copytree(settings.parent, into / settings.parent.name, ignore=shutil.ignore_patterns("*.md"))
-    if (checkout / "harness/gauntlet/harness/init").is_dir():
+    harness = checkout / "harness/gauntlet/harness"
+    if (harness / "cli/init").is_dir() or (harness / "init").is_dir():  # its place until 0.5.0
         with TemporaryDirectory() as project:
             run_python(checkout, "-m", "gauntlet.harness", "init", "--install-from", ".", project)
             shutil.copytree(Path(project, "chaos"), into / "init")

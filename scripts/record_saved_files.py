@@ -118,7 +118,8 @@ def _run_clusters(release: _Release) -> None:
     if release.call("gauntlet bench --help").returncode == 0:
         sizes = "--nodes 1 --in-flight 1 --rates none --rounds 1 --seconds 0.5"
         release.call(f"gauntlet bench --target reference --load put {sizes} --save baseline.json", 0)
-    if (release.checkout / "harness/gauntlet/harness/records/pytest_attempts.py").exists():
+    records = release.checkout / "harness/gauntlet/harness/records"
+    if (records / "pytest_attempts.py").exists() or (records / "tests.py").exists():  # its name until 0.5.0
         (release.folder / "test_saved.py").write_text(_FAILING_TEST, encoding="utf-8")
         release.call("pytest test_saved.py -p no:cacheprovider --gauntlet-seed 1 --gauntlet-out tests", 1)
 

@@ -101,7 +101,7 @@ class Arena:
         self.whole = True  # of all of etcd's API
         self._token: str | None = None
         self._next_login = 0.0
-        self._user: UnrecordedUser | None = None
+        self._users: dict[Needs, UnrecordedUser] = {}
         self._pages: bool | None = None
         self._https: Obstacles | None = None
         self._clusters: dict[Needs, Target] = {}
@@ -149,7 +149,7 @@ class Arena:
         if len(target.members) < needs.nodes:
             raise NotPossible(f"needs {needs.nodes} members")
         assert self.version is not None
-        await self._log_in(target)
+        await self._log_in(needs)
         tls = {name: member.tls for name, member in target.members.items() if member.tls}
         suffix = "" if self.version is NEWEST else self.version_text.lstrip("v.0123456789")
         place = partial(
@@ -159,20 +159,22 @@ class Arena:
             return place(claim.connect, self._token, guard=claim.guard)
         return place(target.connect, self._token, whole=self.whole, restart=partial(_restart, target))
 
-    async def _log_in(self, target: Target) -> None:
+    async def _log_in(self, needs: Needs) -> None:
         """Logs in as the target's user, if it has one, unless the current token is recent and still accepted.
 
         Tokens expire, so the login is repeated. Logging in for every case would keep a member busy.
         """
         now = asyncio.get_running_loop().time
+        target = self._clusters[needs]
         if not target.user:
             return
-        if self._user is None:
+        if needs not in self._users:
             client = target.connect(next(iter(target.direct_endpoints.values())), LOGIN_SECONDS)
-            self._user = UnrecordedUser(client, target.user)
-        user = self._user
+            self._users[needs] = UnrecordedUser(client, target.user)
+        user = self._users[needs]
         if now() >= self._next_login:
-            user.forget_token()
+            for other in self._users.values():
+                other.forget_token()
             self._next_login = now() + _TOKEN_SECONDS
         try:
             await UserConnection(user.connection, user).refresh_token(
@@ -264,6 +266,8 @@ class Arena:
         return crash
 
     async def discard(self, needs: Needs) -> None:
+        if (user := self._users.pop(needs, None)) is not None:
+            await user.aclose()
         target = self._clusters.pop(needs, None)
         if target is not None:
             if self._coverage is not None:
@@ -284,9 +288,6 @@ class Arena:
             if claim is not None and claim.trouble:
                 raise TargetError(claim.trouble)
         finally:
-            user, self._user = self._user, None
-            if user is not None:
-                await user.aclose()
             for needs in list(self._clusters):
                 await self.discard(needs)
 

@@ -95,9 +95,7 @@ class Declaration:
     sends: Collection[str] = ()
     """The RPCs with which the fault changes the cluster. Those that only read are left out."""
     can_do_without: Collection[str] = ()
-    """Those of the fault's RPCs that are optional: on a store that is declared not to serve them, the fault
-    replaces or omits them.
-    """
+    """The RPCs that the fault replaces or omits on a store that is declared not to serve them."""
     assumes: Collection[Assumption] = ()
     """What a store must have in common with etcd for the fault to act. Otherwise fault groups leave it
     out.

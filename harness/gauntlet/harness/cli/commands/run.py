@@ -67,8 +67,6 @@ def run(**values: Any) -> int:
 
     With `-- COMMAND`, your service is the load, alone unless you give --workload. It gets the cluster in
     ETCDCTL_ENDPOINTS and as {endpoints} in its arguments, and runs until it exits or --duration is over.
-    With --copies or --lock, the default duration is 60 s if it holds a watch, a lease or a lock, and
-    ten minutes if not.
 
     Exit codes: 0 valid, 1 invalid, 2 unknown (the run is inconclusive), 3 the harness failed, was interrupted
     or was called wrongly, 4 only COMMAND failed.
