@@ -153,7 +153,8 @@ def test_etcd_3_5_4_starts_again_after_an_examination(tmp_path):
             f"--target=endpoints:{member.endpoint}",
         ]
         before = index(member)
-        assert "etcd#14429, fixed in 3.5.5" in subprocess.check_output(examine, cwd=tmp_path, text=True)
+        printed = subprocess.check_output(examine, cwd=tmp_path, text=True)
+        assert "(fixed in 3.5.5)\n    https://github.com/etcd-io/etcd/issues/14429\n" in printed
         assert index(member) == before
     with Member(etcd, peer, tmp_path / "data", []) as member:
         assert member.call("KV/Range", pb.RangeRequest(key=b"a"), pb.RangeResponse).count == 1

@@ -32,7 +32,7 @@ async def turn_auth_on(target: Target) -> None:
             ("AuthEnable", pb.AuthEnableRequest()),
         ):
             await client.call(f"/etcdserverpb.Auth/{path}", request)
-        with pytest.raises(RpcError, match="permission denied"):
+        with pytest.raises(RpcError, match="permission denied" if target.options.tls else "name is empty"):
             await client.get(b"k")
 
 
