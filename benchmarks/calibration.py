@@ -21,11 +21,11 @@ from statistics import median
 from tempfile import TemporaryDirectory
 
 import altered_node
-from gauntlet.harness.bench.cells import Cell, members
 from gauntlet.harness.bench.confidence_intervals import ERROR_RATE, Spread, paired
 from gauntlet.harness.bench.plan import AUTO, LONG, NONE, BenchPlan
 from gauntlet.harness.bench.results import Results
 from gauntlet.harness.bench.run_rounds import Comparison
+from gauntlet.harness.bench.setting_combinations import Cell, members
 
 LEAST_STALL_MS = 480
 AFFECTED = {

@@ -29,7 +29,7 @@ from typing import NamedTuple
 
 from gauntlet.checkers.run import Run
 from gauntlet.checkers.values.search import search
-from gauntlet.harness.analysis.reading import read_run
+from gauntlet.harness.analysis.load_run_directory import read_run
 from gauntlet.harness.records.rundir import RunDirectory
 
 RUN = [sys.executable, "-m", "gauntlet.harness", "run", "--no-config"]

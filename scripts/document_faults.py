@@ -16,7 +16,7 @@ from typing import Any
 from gauntlet.harness.faults import Fault, known_faults
 from gauntlet.harness.faults.declaration import declaration_of
 from gauntlet.harness.faults.fault import APPLICATION, LEADER
-from gauntlet.harness.faults.planning.request import FEW, usual_values
+from gauntlet.harness.faults.planning.resolve_requested_fault import FEW, usual_values
 from gauntlet.harness.faults.registry import TRAFFIC, group_of
 from gauntlet.harness.targets import TargetOptions, create_target
 from gauntlet.harness.targets.external import endpoints_target

@@ -16,8 +16,8 @@ from typing import Any
 
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.messages import mvccpb
+from gauntlet.harness.analysis.load_run_directory import read_run
 from gauntlet.harness.analysis.pipeline import judge
-from gauntlet.harness.analysis.reading import read_run
 from gauntlet.harness.engine.recorder import Recorder, RunClock
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.records.rundir import LineWriter, RunDirectory, read_lines, write_lines

@@ -31,11 +31,11 @@ from gauntlet.checkers.service import silence
 from gauntlet.harness.analysis import liveness
 from gauntlet.harness.application.recovery_rules import Gravity
 from gauntlet.harness.engine.liveness.clear_induced_errors import Remedies
+from gauntlet.harness.engine.liveness.history_summary_for_audit import Observed
 from gauntlet.harness.engine.liveness.post_fault_trials import Liveness
-from gauntlet.harness.engine.liveness.state_for_audit import Observed
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.records.schema import QuorumTrial, Trial
-from gauntlet.harness.text.member_log import DAMAGED, RESTORED
+from gauntlet.harness.text.member_log_parser import DAMAGED, RESTORED
 from support import vote_logs
 from support.application_script import APP1, APP2, DATA, LOCK, WORKLOAD, Contest, Listed, Outage, Script
 from support.application_script import BROKEN as DISCONNECTED

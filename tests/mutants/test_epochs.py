@@ -5,9 +5,9 @@ import itertools
 
 import pytest
 from gauntlet.checkers.registry import judge
+from gauntlet.harness.analysis.load_run_directory import read_run
 from gauntlet.harness.analysis.planned_checks import planned_checks
-from gauntlet.harness.analysis.reading import read_run
-from gauntlet.harness.engine.steps.split_history import Borders
+from gauntlet.harness.engine.steps.split_history_into_epochs import Borders
 from gauntlet.harness.records.rundir import read_lines
 from gauntlet.harness.testing import Plan, Settings, run_once
 from gauntlet.reference.lease import Lessor

@@ -9,7 +9,7 @@ from gauntlet.harness.analysis.member_logs import findings
 from gauntlet.harness.hunt.attempt import attempt
 from gauntlet.harness.plan import SIMULATED
 from gauntlet.harness.records.rundir import RunDirectory, read_lines
-from gauntlet.harness.text.member_log import OPERATION_FAILED, PROCESS_ENDED, parse
+from gauntlet.harness.text.member_log_parser import OPERATION_FAILED, PROCESS_ENDED, parse
 from gauntlet.simulation.files import FileSystem, ProcessFiles
 from porcupine.search import Verdict
 

@@ -11,7 +11,7 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from gauntlet.harness.analysis.timed_logs import read_logs
+from gauntlet.harness.analysis.log_lines_on_timeline import read_logs
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.hunt.attempt import Outcome, attempt
 from gauntlet.harness.hunt.draw import with_seed

@@ -5,7 +5,7 @@ import itertools
 import hpack
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.wire import frames
-from gauntlet.harness.application.relay.calls import Caller
+from gauntlet.harness.application.relay.record_calls import Caller
 from gauntlet.harness.application.relay.server import Decoder
 
 

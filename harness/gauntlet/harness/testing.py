@@ -58,9 +58,9 @@ from gauntlet.harness.scenario.scenario import Scenario
 from gauntlet.harness.scenario.sync_and_async import Sync
 from gauntlet.harness.scenario.typed_keywords import RunOptions, ScenarioOptions
 from gauntlet.harness.settings.applicability import OF_A_WORKLOAD
-from gauntlet.harness.settings.calling_test_interface import Owner
 from gauntlet.harness.settings.option_declaration import Scope
 from gauntlet.harness.settings.options import OPTIONS, names_in
+from gauntlet.harness.settings.pytest_test_protocol import Owner
 from gauntlet.harness.settings.resolve import from_code, resolve
 from gauntlet.harness.targets import MemberDied, Target
 from gauntlet.harness.targets.current_members import death_in, follow_membership, without_members_down

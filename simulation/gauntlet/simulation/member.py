@@ -25,7 +25,7 @@ from gauntlet.harness.targets.member_parts import (
     NewCluster,
     RestorableDisk,
 )
-from gauntlet.harness.text.member_log import NEW_SETTINGS, RESTORED, START_OVER
+from gauntlet.harness.text.member_log_parser import NEW_SETTINGS, RESTORED, START_OVER
 from gauntlet.harness.transport import http
 from gauntlet.reference.server.flags import UsageError
 from gauntlet.reference.server.release import VERSION

@@ -22,7 +22,7 @@ from random import Random
 from typing import Any, cast
 
 from gauntlet.harness.targets.machine.unsynced_file import in_words
-from gauntlet.harness.text.member_log import POWER_LOST
+from gauntlet.harness.text.member_log_parser import POWER_LOST
 from gauntlet.reference.server.config import Config
 from gauntlet.reference.server.host import Clock, Host
 from gauntlet.reference.server.life import REFUSALS, live_in

@@ -32,7 +32,7 @@ from gauntlet.harness.targets.base import (
 from gauntlet.harness.targets.links import hide_spares
 from gauntlet.harness.targets.local.member_flags import without_planned_variables
 from gauntlet.harness.targets.local.member_programs import REFERENCE
-from gauntlet.harness.text.member_log import crash_excerpt
+from gauntlet.harness.text.member_log_parser import crash_excerpt
 from gauntlet.harness.text.redaction import redact_arguments
 from gauntlet.harness.transport.channel import Dial, wire_channel
 from gauntlet.reference.mutants import mutated

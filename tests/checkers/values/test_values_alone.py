@@ -11,7 +11,7 @@ from gauntlet.checkers.etcd import calls as c
 from gauntlet.checkers.timeline.misreported import correct_responses
 from gauntlet.checkers.traits import Trait, apply_traits
 from gauntlet.checkers.values.search import search
-from gauntlet.harness.analysis.reading import read_run
+from gauntlet.harness.analysis.load_run_directory import read_run
 from gauntlet.harness.records.rundir import RunDirectory
 
 TESTS = Path(__file__).parents[2]

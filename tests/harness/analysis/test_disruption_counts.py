@@ -6,8 +6,8 @@ import pytest
 from gauntlet.checkers.environment.effects import OUTSIDE
 from gauntlet.checkers.facts import Facts
 from gauntlet.checkers.history import Run
+from gauntlet.harness.analysis.cluster_facts_for_checks import Cluster
 from gauntlet.harness.analysis.disruption_counts import in_total, went_through
-from gauntlet.harness.analysis.run_context import Cluster
 from gauntlet.harness.records.schema import FaultRecord, Members
 from msgspec import convert
 from support.history_lines import SECOND, answer, call, fault, run_of

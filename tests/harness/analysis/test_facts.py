@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 from gauntlet.checkers.facts import DEFAULTS, UNLIMITED, Facts, MemberFacts
 from gauntlet.checkers.run import Run
+from gauntlet.harness.analysis.load_run_directory import read_run
 from gauntlet.harness.analysis.pipeline import judge
-from gauntlet.harness.analysis.reading import read_run
 from gauntlet.harness.analysis.run_checks import find_check
 from gauntlet.harness.analysis.unknown_settings_advice import advice_on_settings
 from gauntlet.harness.cli.terminal.result import body

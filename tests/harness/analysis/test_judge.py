@@ -25,7 +25,7 @@ from gauntlet.harness.records.rundir import RunDirectory, RunDirectoryError
 from gauntlet.harness.records.schema import Members
 from gauntlet.harness.targets.external.examination.hashes import Hashes, _equal, compare_hashes
 from gauntlet.harness.targets.local.rejected_join import was_turned_away
-from gauntlet.harness.text.member_log import DAMAGED, MENDED, parse
+from gauntlet.harness.text.member_log_parser import DAMAGED, MENDED, parse
 from gauntlet.simulation.testing import simulated_cluster
 from porcupine.search import Verdict
 

@@ -4,7 +4,7 @@ import json
 from datetime import UTC, datetime, timedelta
 
 import pytest
-from gauntlet.harness.analysis.timed_logs import read_logs
+from gauntlet.harness.analysis.log_lines_on_timeline import read_logs
 from gauntlet.harness.records.rundir import RunDirectory
 from gauntlet.harness.records.schema import members_of
 

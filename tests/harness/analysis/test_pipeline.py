@@ -13,7 +13,7 @@ from gauntlet.checkers.codes import Code
 from gauntlet.checkers.registry import CHECKERS, apply
 from gauntlet.harness.analysis.check_budget import limit
 from gauntlet.harness.analysis.cluster_checks import MEMBER_CHECKS
-from gauntlet.harness.analysis.reading import read_run
+from gauntlet.harness.analysis.load_run_directory import read_run
 from gauntlet.harness.known_bugs.matching import affecting, recognise
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.records.rundir import RunDirectory, RunDirectoryError

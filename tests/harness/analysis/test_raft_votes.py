@@ -7,7 +7,7 @@ from gauntlet.checkers.run import Run
 from gauntlet.harness.analysis.member_logs import check_logs
 from gauntlet.harness.hunt.attempt import attempt
 from gauntlet.harness.plan import SIMULATED
-from gauntlet.harness.text.member_log import DAMAGED, RESTORED
+from gauntlet.harness.text.member_log_parser import DAMAGED, RESTORED
 from porcupine.search import Verdict
 from support.vote_logs import ASKED, CAMPAIGN, CAST, RECEIVED, judged, responds, starts
 

@@ -5,7 +5,7 @@ import re
 import pytest
 from gauntlet.checkers.facts import Facts
 from gauntlet.checkers.verdict import CheckResult, UnknownCause
-from gauntlet.harness.analysis.run_context import Cluster
+from gauntlet.harness.analysis.cluster_facts_for_checks import Cluster
 from gauntlet.harness.analysis.undecided import add_untested, why_undecided
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.records.property_results import PropertyResult, State

@@ -14,9 +14,9 @@ from gauntlet.harness.cli.root import call
 from gauntlet.harness.engine.planning.fault_choice import extensions
 from gauntlet.harness.engine.planning.prepare import prepare
 from gauntlet.harness.faults import parse_faults
+from gauntlet.harness.faults.kinds.long_application_outages import OUTAGES
 from gauntlet.harness.faults.kinds.traffic_triggered import HoldWatch
-from gauntlet.harness.faults.kinds.traffic_triggered_outages import OUTAGES
-from gauntlet.harness.hunt.application_notes import notes_of
+from gauntlet.harness.hunt.application_warnings import notes_of
 from gauntlet.harness.hunt.attempt import Outcome
 from gauntlet.harness.hunt.directory import HuntDirectory
 from gauntlet.harness.hunt.draw import drawn, with_outages

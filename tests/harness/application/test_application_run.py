@@ -11,7 +11,7 @@ import sys
 import pytest
 from gauntlet.harness.cli.root import call
 from gauntlet.harness.engine.progress import Observer
-from gauntlet.harness.engine.steps import split_history
+from gauntlet.harness.engine.steps import split_history_into_epochs
 from gauntlet.harness.records.rundir import read_lines
 from gauntlet.harness.testing import ClusterUnderTest, HarnessError, PlanError, RunFailed, Settings
 from support import free_port
@@ -205,7 +205,7 @@ def test_gauntlet_up_gives_the_verdict_on_a_signal(tmp_path):
 
 
 def test_a_large_history_of_an_application_becomes_epochs(cluster, monkeypatch):
-    monkeypatch.setattr(split_history, "WHOLE_BYTES", 5000)
+    monkeypatch.setattr(split_history_into_epochs, "WHOLE_BYTES", 5000)
     result = cluster.run(application=client(80, code=7), shared=False)
     assert [each.verdict for each in result.record.epochs] == ["valid", "invalid"]
     assert [word for _, word, _ in result.record.parts.listed()] == ["valid", "valid", "failed"]

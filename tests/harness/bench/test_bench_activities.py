@@ -11,13 +11,13 @@ from gauntlet.api.errors import RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness import cli
 from gauntlet.harness.bench.background_activities import ACTIVITIES, OLD_VERSIONS, Scene
-from gauntlet.harness.bench.beside_option import NAMED_LOADS, run_activities
-from gauntlet.harness.bench.cells import SIZES, Cell, parts_of, why_unused
-from gauntlet.harness.bench.channel import Dialer, User
+from gauntlet.harness.bench.background_loads_option import NAMED_LOADS, run_activities
+from gauntlet.harness.bench.etcd_connections import Dialer, User
 from gauntlet.harness.bench.loads import LOADS, RANGE, Sizes
-from gauntlet.harness.bench.operation_durations import TIMED
 from gauntlet.harness.bench.plan import BenchPlan
 from gauntlet.harness.bench.results import NEVER_MS, Results
+from gauntlet.harness.bench.setting_combinations import SIZES, Cell, parts_of, why_unused
+from gauntlet.harness.bench.time_admin_operations import TIMED
 from gauntlet.harness.bench.unmeasured_requests import current_revision, write_keys
 from gauntlet.harness.faults.fault import APPLICATION
 from gauntlet.harness.faults.registry import BUILT_IN, known_faults

@@ -23,7 +23,7 @@ import psutil
 import pytest
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.bench.generator_job import Job
-from gauntlet.harness.bench.generators import Generators
+from gauntlet.harness.bench.load_generator_pool import Generators
 from gauntlet.harness.bench.loads import PUT, Sizes
 from gauntlet.harness.targets import TargetOptions, create_target
 from gauntlet.harness.targets.links import Toxic

@@ -7,10 +7,10 @@ from random import Random
 import pytest
 from gauntlet.harness.bench import baseline
 from gauntlet.harness.bench.baseline import NOT_WORSE, UNDECIDED, WORSE
-from gauntlet.harness.bench.cells import cell_of
 from gauntlet.harness.bench.loads import Sizes
 from gauntlet.harness.bench.plan import BenchPlan
 from gauntlet.harness.bench.results import FIGURES, NEVER_MS, Results, Sample
+from gauntlet.harness.bench.setting_combinations import cell_of
 from gauntlet.harness.cli.commands.bench import _judge
 
 CLOSED = cell_of("put", 1, Sizes(), callers=100)

@@ -7,11 +7,11 @@ from random import Random
 
 import pytest
 from gauntlet.harness.bench import baseline, run_rounds
-from gauntlet.harness.bench.cells import Cell, cell_of
 from gauntlet.harness.bench.conclusion import FASTER, NOISY, SAME, SLOWER, Ratio, ratios, svg_chart
 from gauntlet.harness.bench.confidence_intervals import Spread, error_rate, paired, t_quantile, unpaired
 from gauntlet.harness.bench.plan import NONE, BenchPlan
 from gauntlet.harness.bench.results import Results, Sample
+from gauntlet.harness.bench.setting_combinations import Cell, cell_of
 
 NOISES = {
     "calm": lambda random: math.exp(random.gauss(0, 0.015)),

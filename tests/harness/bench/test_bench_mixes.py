@@ -6,13 +6,13 @@ from dataclasses import replace
 import pytest
 from gauntlet.harness import cli
 from gauntlet.harness.bench import baseline
-from gauntlet.harness.bench.beside_option import NAMED_LOADS
-from gauntlet.harness.bench.cells import cell_of, parts_of
+from gauntlet.harness.bench.background_loads_option import NAMED_LOADS
 from gauntlet.harness.bench.generator_job import Job, encoded
-from gauntlet.harness.bench.generators import shares
+from gauntlet.harness.bench.load_generator_pool import shares
 from gauntlet.harness.bench.loads import LOADS, Sizes
 from gauntlet.harness.bench.plan import BenchPlan
 from gauntlet.harness.bench.results import Kind, Results, Sample
+from gauntlet.harness.bench.setting_combinations import cell_of, parts_of
 from gauntlet.harness.bench.tables import warnings
 from gauntlet.harness.confinement.request_allow_list import Guard
 

@@ -7,12 +7,12 @@ import sys
 import pytest
 import support
 from gauntlet.api.wire.http2_client import Http2Channel
-from gauntlet.harness.bench.cells import cell_of, parts_of
 from gauntlet.harness.bench.generator_job import encoded
 from gauntlet.harness.bench.loads import Sizes
 from gauntlet.harness.bench.plan import BenchPlan
 from gauntlet.harness.bench.requested_rate_check import NOT_SUSTAINED, SUSTAINED, UNDECIDED, given_rates
 from gauntlet.harness.bench.results import CUT_SHORT, Kind, Results, Sample
+from gauntlet.harness.bench.setting_combinations import cell_of, parts_of
 from gauntlet.harness.bench.unmeasured_requests import current_revision
 from gauntlet.harness.cli.commands.bench import _with_rates
 from support.one_member import alone, run_member

@@ -15,16 +15,16 @@ from subprocess import PIPE, Popen
 import pytest
 from gauntlet.harness import cli
 from gauntlet.harness.bench.as_json import as_json
+from gauntlet.harness.bench.background_loads_option import Span
 from gauntlet.harness.bench.baseline import WORSE, changes
-from gauntlet.harness.bench.beside_option import Span
-from gauntlet.harness.bench.cells import Cell, climb, in_order
+from gauntlet.harness.bench.compute_sample_statistics import timeline_of
 from gauntlet.harness.bench.generator_job import Job, encoded, histogram
-from gauntlet.harness.bench.generators import shares
+from gauntlet.harness.bench.load_generator_pool import shares
 from gauntlet.harness.bench.loads import Sizes
 from gauntlet.harness.bench.page import as_html
 from gauntlet.harness.bench.plan import BenchPlan, split_target
 from gauntlet.harness.bench.results import NEVER_MS, PERCENTILES, Results, Sample
-from gauntlet.harness.bench.sample_figures import timeline_of
+from gauntlet.harness.bench.setting_combinations import Cell, climb, in_order
 from gauntlet.harness.bench.tables import as_markdown
 from gauntlet.harness.bench.terminal import as_text
 

@@ -14,7 +14,7 @@ from gauntlet.harness import cli
 from gauntlet.harness.bench import baseline
 from gauntlet.harness.bench.alternating_turns import Turns, distortion
 from gauntlet.harness.bench.generator_job import Turn
-from gauntlet.harness.bench.measurement import Visit
+from gauntlet.harness.bench.measure_one_target import Visit
 from gauntlet.harness.bench.request_loops import Loop, Window
 from gauntlet.harness.bench.results import Results
 from support.moved_time import Time

@@ -10,8 +10,8 @@ from typing import Any
 
 import pytest
 from gauntlet.harness import cli
+from gauntlet.harness.analysis.load_run_directory import read_run
 from gauntlet.harness.analysis.pipeline import judge
-from gauntlet.harness.analysis.reading import read_run
 from gauntlet.harness.analysis.saved_histories import read
 from gauntlet.harness.records.rundir import RunDirectory, RunDirectoryError
 

@@ -5,9 +5,9 @@ import re
 from pathlib import Path
 
 import pytest
-from gauntlet.harness.bench.cells import cell_of
 from gauntlet.harness.bench.loads import LOADS, Sizes
 from gauntlet.harness.bench.results import Results, Sample
+from gauntlet.harness.bench.setting_combinations import cell_of
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.faults.command import COMMANDS
 from gauntlet.harness.faults.planning.plan_file import read_plan

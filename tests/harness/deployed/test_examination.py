@@ -9,8 +9,8 @@ import pytest
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.analysis.caveats import reservations
 from gauntlet.harness.bench.results import Results
-from gauntlet.harness.confinement import cleanup
-from gauntlet.harness.confinement.run_marker import unmarked_runs
+from gauntlet.harness.confinement import delete_keys_and_leases
+from gauntlet.harness.confinement.run_marker_key import unmarked_runs
 from gauntlet.harness.records.external_cluster_status import Endpoint, Examination, ListedMember, Responder
 from gauntlet.harness.records.schema import Hashes, Members
 from gauntlet.harness.settings.external_limits import Terms
@@ -77,11 +77,11 @@ def test_keys_that_an_endpoint_still_has_are_not_reported_as_removed(monkeypatch
     async def call_at(client, _rpc, _request):
         return pb.RangeResponse(kvs=[{"key": b"k"}] if client.endpoint == "b:1" else [])
 
-    monkeypatch.setattr(cleanup, "_LOOK_AGAIN", 0)
+    monkeypatch.setattr(delete_keys_and_leases, "_LOOK_AGAIN", 0)
     deletion = AsyncMock(return_value=pb.DeleteRangeResponse())
     session = Mock(call=deletion, call_at=call_at, clients=[Mock(endpoint="a:1"), Mock(endpoint="b:1")])
-    with pytest.raises(cleanup.KeysRemain, match=r"^b:1 still has keys"):
-        asyncio.run(cleanup.remove(session, RUN, ()))
+    with pytest.raises(delete_keys_and_leases.KeysRemain, match=r"^b:1 still has keys"):
+        asyncio.run(delete_keys_and_leases.remove(session, RUN, ()))
     assert RUN.encode() not in [call.args[1].key for call in deletion.call_args_list]  # the marker stays
 
 

@@ -11,7 +11,7 @@ from click.testing import CliRunner
 from gauntlet.api.errors import PERMISSION_DENIED, Code, RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness import cli
-from gauntlet.harness.analysis import examine_verdict
+from gauntlet.harness.analysis import examine_command_verdict
 from gauntlet.harness.cli.commands import examine as command
 from gauntlet.harness.client import EtcdClient
 from gauntlet.harness.conformance import clusters
@@ -77,7 +77,7 @@ def examined(tmp_path, monkeypatch):
                 monkeypatch.setattr(http, "request", no_page)
                 away = {name: target.members.pop(name) for name in unreached}
                 try:
-                    return (await examine_verdict.examine_alone(target))[0].comparison
+                    return (await examine_command_verdict.examine_alone(target))[0].comparison
                 finally:
                     target.members |= away
 
@@ -232,7 +232,7 @@ def printed_for(version, monkeypatch):
         endpoint = Endpoint("m1", "127.0.0.1:1", [Responder(1, 1, version=version)], serves=True)
         return Examination([endpoint], comparison=Comparison([1])), [version]
 
-    monkeypatch.setattr(examine_verdict, "examine_alone", examine_alone)
+    monkeypatch.setattr(examine_command_verdict, "examine_alone", examine_alone)
     monkeypatch.setattr(command, "attach_to", lambda *_: None)
     return CliRunner().invoke(command.examine, ["--no-config"], catch_exceptions=False).output
 
@@ -250,7 +250,7 @@ def test_the_list_of_bugs_has_a_date_and_names_final_releases(monkeypatch, versi
 
 def test_each_bug_has_a_title_and_a_place_to_read_more_and_is_not_said_to_be_seen(monkeypatch):
     *lines, caveat, verdict = printed_for("3.6.4", monkeypatch).splitlines()
-    bugs = examine_verdict.grave_bugs(["3.6.4"])
+    bugs = examine_command_verdict.grave_bugs(["3.6.4"])
     assert {bool(bug.url) for bug in bugs} == {True, False}
     listed = lines[-2 * len(bugs) :]
     for bug, title, link in zip(bugs, listed[::2], listed[1::2], strict=True):
@@ -275,7 +275,9 @@ def test_each_bug_has_a_title_and_a_place_to_read_more_and_is_not_said_to_be_see
 )
 def test_a_bug_that_is_only_listed_cannot_explain_a_finding(reference, last_with_it, fixed_in):
     listed = [
-        bug for bug in examine_verdict.grave_bugs([last_with_it, fixed_in]) if bug.reference == reference
+        bug
+        for bug in examine_command_verdict.grave_bugs([last_with_it, fixed_in])
+        if bug.reference == reference
     ]
     assert [(bug.version, bug.fixed_in) for bug in listed] == [(last_with_it, fixed_in)]
     assert reference in {bug.reference for bug in GRAVE} - {bug.reference for bug in KNOWN_BUGS}

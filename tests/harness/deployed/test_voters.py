@@ -13,7 +13,7 @@ from random import Random
 import pytest
 from gauntlet.api.errors import Code, RpcError
 from gauntlet.api.messages import etcdserverpb as pb
-from gauntlet.harness.analysis.examine_verdict import examine_alone, verdict_of
+from gauntlet.harness.analysis.examine_command_verdict import examine_alone, verdict_of
 from gauntlet.harness.engine.progress import Observer
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.records.external_cluster_status import (
@@ -34,7 +34,7 @@ from gauntlet.harness.targets.external.examination import table
 from gauntlet.harness.targets.external.examination.query_member import Lookout
 from gauntlet.harness.targets.external.examination.voter_states import missing_voters
 from gauntlet.harness.targets.external.unrecorded_client import Session
-from gauntlet.harness.targets.private_state import state_of
+from gauntlet.harness.targets.learned_target_facts import state_of
 from gauntlet.harness.targets.target_from_options import attach
 from gauntlet.harness.transport import channel, http
 

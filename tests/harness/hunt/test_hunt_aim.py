@@ -8,11 +8,11 @@ from gauntlet.harness.engine.planning import episode_validation
 from gauntlet.harness.engine.planning.prepare import prepare
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.faults.planning.breakpoint_episode import FAIL, Episode
+from gauntlet.harness.hunt.breakpoint_and_action_choice import CRASHES
 from gauntlet.harness.hunt.directory import TABLE, HuntDirectory
 from gauntlet.harness.hunt.draw import for_episodes, has_episodes
 from gauntlet.harness.hunt.episode_choice import Aim
 from gauntlet.harness.hunt.episode_coverage_feedback import Table
-from gauntlet.harness.hunt.interruption_choice import CRASHES
 from support.pretended_etcd import MAIN_LOOP, TARGET, played
 
 GIVEN = {"nodes": 1, "workload": "lease", "faults": "kill,power,pause"}

@@ -34,7 +34,7 @@ from gauntlet.harness.plan import Plan
 from gauntlet.harness.records.run_listing import RunSummary
 from gauntlet.harness.records.rundir import RunDirectory
 from gauntlet.harness.records.schema import Members, Played
-from gauntlet.harness.text.member_log import parse
+from gauntlet.harness.text.member_log_parser import parse
 from porcupine.search import Verdict
 
 SAVED = Path(__file__).parent / "saved"

@@ -8,15 +8,15 @@ from pathlib import Path
 
 import pytest
 from gauntlet.harness.analysis.diagnosis import Crash, crash_of
+from gauntlet.harness.analysis.log_lines_on_timeline import Line, Logs
 from gauntlet.harness.analysis.member_logs import findings
-from gauntlet.harness.analysis.timed_logs import Line, Logs
 from gauntlet.harness.hunt import attempt
 from gauntlet.harness.hunt.bug_report import REPORT, write_report
 from gauntlet.harness.hunt.findings import Findings
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.records.rundir import RunDirectory
 from gauntlet.harness.records.schema import Incident, Members
-from gauntlet.harness.text.member_log import parse
+from gauntlet.harness.text.member_log_parser import parse
 
 SAVED = Path(__file__).parent / "saved"
 SECOND = 10**9

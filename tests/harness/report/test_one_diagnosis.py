@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 from gauntlet.checkers.explain.damage import Harm
-from gauntlet.harness.analysis import reading
+from gauntlet.harness.analysis import load_run_directory
 from gauntlet.harness.cli import call
 from gauntlet.harness.cli.terminal.result import body, headline
 from gauntlet.harness.errors import RunFailed
@@ -68,7 +68,9 @@ def test_every_output_begins_with_the_same_damage(tmp_path, capsys):
 
 
 def test_a_run_that_a_known_bug_has_spoiled_still_names_the_damage(tmp_path, monkeypatch):
-    monkeypatch.setattr(reading, "_known", lambda *_: lambda _finding, _operations: min(SPOILS_THE_RUN))
+    monkeypatch.setattr(
+        load_run_directory, "_known", lambda *_: lambda _finding, _operations: min(SPOILS_THE_RUN)
+    )
     result = conclude(unpacked("reused-revisions.etcd", tmp_path))
     assert (result.verdict, result.diagnosis.harm) == (Verdict.UNKNOWN, Harm.LOST)
     assert result.headline.startswith(f"{result.diagnosis.member} loses revisions after a crash")

@@ -21,7 +21,7 @@ from gauntlet.harness.analysis import pipeline
 from gauntlet.harness.engine import epoch_loop, recorder
 from gauntlet.harness.engine.load import epoch_keys
 from gauntlet.harness.engine.planning.prepare import prepare
-from gauntlet.harness.engine.steps import split_history
+from gauntlet.harness.engine.steps import split_history_into_epochs
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.plan import SIMULATED, Plan, PlanError
 from gauntlet.harness.records.json_lines import LineWriter
@@ -217,7 +217,7 @@ def test_a_workload_that_changes_users_gets_a_new_cluster_for_each_epoch(tmp_pat
 
 
 def test_an_epoch_ends_when_its_history_is_large(tmp_path, monkeypatch):
-    monkeypatch.setattr(split_history, "EPOCH_BYTES", 100_000)
+    monkeypatch.setattr(split_history_into_epochs, "EPOCH_BYTES", 100_000)
     result = run(tmp_path, duration=8, epoch=4, rate=200, nodes=1)
     result.check()
     assert len(result.record.epochs) > 2

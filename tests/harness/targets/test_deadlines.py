@@ -3,7 +3,7 @@
 import pytest
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.targets.deadlines import deadlines_of
-from gauntlet.harness.targets.private_state import state_of
+from gauntlet.harness.targets.learned_target_facts import state_of
 from gauntlet.harness.targets.target_from_options import provide
 
 

@@ -1,7 +1,7 @@
 """What the parser of members' logs knows at each line."""
 
-from gauntlet.harness.text import member_log
-from gauntlet.harness.text.member_log import LogLine, parse, read_log
+from gauntlet.harness.text import member_log_parser
+from gauntlet.harness.text.member_log_parser import LogLine, parse, read_log
 
 START = '{"level":"info","ts":"T1","msg":"starting an etcd server","etcd-version":"%s"}\n'
 FATAL = '{"level":"fatal","ts":"T2","msg":"cannot open","error":"no such file"}\n'
@@ -21,8 +21,8 @@ def test_a_line_knows_its_process_and_the_last_time():
 
 
 def test_a_mark_counts_behind_half_a_line():
-    marks = [FATAL[:20] + member_log.DAMAGED, member_log.NEW_SETTINGS, member_log.MENDED]
-    marks += [member_log.RESTORED, member_log.START_OVER]
+    marks = [FATAL[:20] + member_log_parser.DAMAGED, member_log_parser.NEW_SETTINGS, member_log_parser.MENDED]
+    marks += [member_log_parser.RESTORED, member_log_parser.START_OVER]
     assert [(line.is_damaged, line.may_give_up, line.restores) for line in parse(marks)] == [
         (True, False, 0),
         (True, True, 0),

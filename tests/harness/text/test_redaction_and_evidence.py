@@ -2,7 +2,7 @@
 
 import pytest
 from gauntlet.harness.analysis.member_logs import findings
-from gauntlet.harness.text.member_log import parse
+from gauntlet.harness.text.member_log_parser import parse
 from gauntlet.harness.text.redaction import redact, redact_arguments, redact_logs, remember_arguments
 
 ELECTION = '{"level":"info","msg":"8e9e05c52164694d became leader at term 2"}\n'

@@ -2,7 +2,7 @@
 
 import pytest
 from gauntlet.harness.errors import HarnessError
-from gauntlet.harness.text.member_log import crash_excerpt
+from gauntlet.harness.text.member_log_parser import crash_excerpt
 
 WARNING = "warning: GOCOVERDIR not set, no coverage data emitted"
 LOGGED = '{"msg":"ready"}'

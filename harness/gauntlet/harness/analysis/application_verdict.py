@@ -10,7 +10,7 @@ from typing import Final
 from gauntlet.checkers.properties import APPLICATION as APPLICATION
 from gauntlet.checkers.verdict import CheckResult, overall
 from gauntlet.harness.application.process import restart_advice
-from gauntlet.harness.faults.kinds.traffic_triggered_outages import OUTAGES
+from gauntlet.harness.faults.kinds.long_application_outages import OUTAGES
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.records.schema import Ending, Exit, FaultRecord, Part, Parts
 from porcupine.search import Verdict

@@ -9,9 +9,9 @@ from gauntlet.checkers.codes import Code
 from gauntlet.checkers.guarantees import Finding, Tally
 from gauntlet.checkers.history import Run
 from gauntlet.checkers.verdict import CheckResult, UnknownCause
+from gauntlet.harness.analysis.cluster_facts_for_checks import Cluster
 from gauntlet.harness.analysis.liveness import check_liveness
 from gauntlet.harness.analysis.member_logs import check_logs
-from gauntlet.harness.analysis.run_context import Cluster
 from gauntlet.harness.faults.kinds.traffic_triggered import NEVER_AROSE
 from gauntlet.harness.faults.planning.breakpoint_episode import TRAP
 from gauntlet.harness.records import earlier_releases

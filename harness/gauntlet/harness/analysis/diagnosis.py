@@ -16,14 +16,14 @@ from gauntlet.checkers.registry import applied, find
 from gauntlet.checkers.run import Run
 from gauntlet.checkers.verdict import CheckResult, Explanation
 from gauntlet.harness.analysis.application_verdict import APPLICATION
+from gauntlet.harness.analysis.log_lines_on_timeline import Logs, read_logs
 from gauntlet.harness.analysis.member_logs import NAME as LOGS
 from gauntlet.harness.analysis.member_logs import last_error
-from gauntlet.harness.analysis.timed_logs import Logs, read_logs
 from gauntlet.harness.known_bugs.hints import Lookalikes
 from gauntlet.harness.known_bugs.table import SPOILS_THE_RUN
 from gauntlet.harness.records.rundir import RunDirectory
 from gauntlet.harness.records.schema import Members, Results, members_of
-from gauntlet.harness.text.member_log import STARTED
+from gauntlet.harness.text.member_log_parser import STARTED
 from msgspec import convert, to_builtins
 from porcupine.gc_paused import gc_paused
 from porcupine.search import Verdict

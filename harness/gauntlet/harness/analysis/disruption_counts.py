@@ -13,12 +13,12 @@ from gauntlet.checkers.facts import Facts
 from gauntlet.checkers.history import Run
 from gauntlet.checkers.run import CARRIED
 from gauntlet.checkers.service.downtime import longest_gap_ns
-from gauntlet.harness.analysis.run_context import Cluster
+from gauntlet.harness.analysis.cluster_facts_for_checks import Cluster
 from gauntlet.harness.faults.observers.outside_faults import ABSENT_SECONDS
 from gauntlet.harness.records import earlier_releases
 from gauntlet.harness.records.rundir import RunDirectory
 from gauntlet.harness.records.schema import Stall, WentThrough, stalls_of
-from gauntlet.harness.text.member_log import INSTALLS_SNAPSHOT, read_log
+from gauntlet.harness.text.member_log_parser import INSTALLS_SNAPSHOT, read_log
 
 _STOP_A_LEADER: Final = frozenset((Effect.RESTART, Effect.PAUSE, Effect.STALL, Effect.UNDECLARED))
 _SILENCE: Final = frozenset((Effect.RESTART, Effect.CLIENTS))  # a deposed leader still responds

@@ -18,7 +18,7 @@ from gauntlet.checkers.service.silence import (
     stalled_watches,
 )
 from gauntlet.checkers.verdict import CheckResult, UnknownCause
-from gauntlet.harness.analysis.run_context import Cluster
+from gauntlet.harness.analysis.cluster_facts_for_checks import Cluster
 from gauntlet.harness.errors import printable
 from gauntlet.harness.faults.kinds.require_leader_streams import ELECTION_TIMEOUTS, ENDED, OPEN
 from gauntlet.harness.records.external_cluster_status import Examination, VoterState

@@ -24,7 +24,7 @@ from gauntlet.checkers.verdict import CheckResult
 from gauntlet.harness.analysis.raft_votes import Votes
 from gauntlet.harness.targets.failpoints import PANIC
 from gauntlet.harness.targets.local.rejected_join import is_rejection
-from gauntlet.harness.text.member_log import (
+from gauntlet.harness.text.member_log_parser import (
     GO_CRASHES,
     LOGGED_CRASHES,
     POWER_LOST,

@@ -1,4 +1,4 @@
-"""Judges a saved run in three steps: reading.py, run_checks.py and build_results.py.
+"""Judges a saved run in three steps: load_run_directory.py, run_checks.py and assemble_results_json.py.
 
 It uses only the run directory, so the result is the same directly after the run as at any later time, on any
 machine.
@@ -17,9 +17,9 @@ from gauntlet.checkers.history import Run
 from gauntlet.checkers.properties import BY_VALUES
 from gauntlet.checkers.verdict import CheckResult
 from gauntlet.harness.analysis import long_run_verdict
-from gauntlet.harness.analysis.build_results import sum_up
+from gauntlet.harness.analysis.assemble_results_json import sum_up
+from gauntlet.harness.analysis.load_run_directory import SavedRun, read_run_with_logs, read_saved_run
 from gauntlet.harness.analysis.planned_checks import planned
-from gauntlet.harness.analysis.reading import SavedRun, read_run_with_logs, read_saved_run
 from gauntlet.harness.analysis.run_checks import Checked, run_checks
 from gauntlet.harness.analysis.undecided import add_untested
 from gauntlet.harness.analysis.verdict import add_error

@@ -24,7 +24,7 @@ from typing import Final, NamedTuple
 
 from gauntlet.checkers.codes import Code
 from gauntlet.checkers.guarantees import Finding, Tally
-from gauntlet.harness.text.member_log import DAMAGED, RESTORED, LogLine
+from gauntlet.harness.text.member_log_parser import DAMAGED, RESTORED, LogLine
 
 _STARTS: Final = re.compile(r"newRaft (?P<own>\w+) \[peers: \[[\w,]*\], term: (?P<term>\d+)")
 _CAMPAIGNS: Final = re.compile(r"(?P<own>\w+) became candidate at term (?P<term>\d+)")

@@ -15,14 +15,14 @@ from gauntlet.checkers.verdict import CheckResult
 from gauntlet.harness.analysis.application_verdict import APPLICATION
 from gauntlet.harness.analysis.check_budget import limit
 from gauntlet.harness.analysis.cluster_checks import MEMBER_CHECKS
+from gauntlet.harness.analysis.cluster_facts_for_checks import Cluster
 from gauntlet.harness.analysis.disruption_counts import went_through
+from gauntlet.harness.analysis.load_run_directory import SavedRun
 from gauntlet.harness.analysis.member_logs import (
     check_logs,
 )
 from gauntlet.harness.analysis.planned_checks import planned_checks
-from gauntlet.harness.analysis.reading import SavedRun
 from gauntlet.harness.analysis.requested_faults import discount_unjudged, needed_checks
-from gauntlet.harness.analysis.run_context import Cluster
 from gauntlet.harness.analysis.shortest_detectable_race import resolution_of
 from gauntlet.harness.analysis.unknown_settings_advice import advice_on_settings, weakened_rules
 from gauntlet.harness.known_bugs.hints import Lookalikes

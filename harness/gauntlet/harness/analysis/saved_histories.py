@@ -220,8 +220,8 @@ def _directory(path: Path, format: str, model: str | None, options: Options) -> 
                 return _file(file, format, model, options)
         if clients := sorted(path.glob("client-*")):
             return _report(path, clients, model)
+    from gauntlet.harness.analysis.load_run_directory import read_run
     from gauntlet.harness.analysis.planned_checks import planned_checks, required_checks
-    from gauntlet.harness.analysis.reading import read_run
 
     directory = RunDirectory.open(path)
     if model is not None and _is_searched(model):

@@ -12,7 +12,7 @@ from gauntlet.checkers.environment.windows import Span, Windows
 from gauntlet.checkers.etcd import calls as c
 from gauntlet.checkers.history import Run
 from gauntlet.checkers.run import CARRIED
-from gauntlet.harness.analysis.run_context import Cluster
+from gauntlet.harness.analysis.cluster_facts_for_checks import Cluster
 from gauntlet.harness.records.schema import FaultRecord, Resolution
 from porcupine.history import Operation
 

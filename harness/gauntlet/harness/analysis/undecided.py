@@ -19,7 +19,7 @@ from gauntlet.checkers.properties import APPLICATION, Property
 from gauntlet.checkers.registry import FAILED
 from gauntlet.checkers.service.stats import ENOUGH
 from gauntlet.checkers.verdict import EXIT_CODES, UNKNOWN_CAUSE, CheckResult, UnknownCause
-from gauntlet.harness.analysis.run_context import Cluster
+from gauntlet.harness.analysis.cluster_facts_for_checks import Cluster
 from gauntlet.harness.analysis.verdict import untested
 from gauntlet.harness.errors import counted
 from gauntlet.harness.faults.command import Command

@@ -15,7 +15,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Final
 
-from gauntlet.harness.bench.generators import Generators
+from gauntlet.harness.bench.load_generator_pool import Generators
 
 SHORTEST_TURN: Final = 0.4  # seconds; etcd commits its database every 0.1
 RESPONSES_PER_TURN: Final = 40  # for each caller

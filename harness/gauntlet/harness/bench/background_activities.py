@@ -18,7 +18,7 @@ from gauntlet.api.keys import prefix_end
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.wire.client_connection import ClientStream
 from gauntlet.api.wire.http2_client import Http2Channel
-from gauntlet.harness.bench.channel import Dialer
+from gauntlet.harness.bench.etcd_connections import Dialer
 from gauntlet.harness.bench.loads import GRANT, PUT, RANGE, Described, Sizes, open_watches
 from gauntlet.harness.bench.unmeasured_requests import (
     LONGEST,

@@ -7,14 +7,14 @@ from random import Random
 from typing import ClassVar
 
 from gauntlet.harness.bench.background_activities import Activity
-from gauntlet.harness.bench.generators import BenchError
+from gauntlet.harness.bench.load_generator_pool import BenchError
 from gauntlet.harness.bench.null_recorders import NoRecords
 from gauntlet.harness.engine.planning.cluster_needs import needs_of_fault
 from gauntlet.harness.engine.recorder import RunClock
 from gauntlet.harness.faults.fault import ROOT, USERS, Fault, FaultContext
 from gauntlet.harness.faults.injection.injector import Injector
 from gauntlet.harness.faults.observers.leader import LeaderObserver
-from gauntlet.harness.faults.planning.request import allowed_kind, request
+from gauntlet.harness.faults.planning.resolve_requested_fault import allowed_kind, request
 from gauntlet.harness.faults.registry import BUILT_IN, FaultSpecError
 from gauntlet.harness.targets import Target
 from gauntlet.harness.targets.capabilities import FAILPOINTS

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from gauntlet.harness.bench.beside_option import Companion
-from gauntlet.harness.bench.cells import MOST_UNITS, units_of
+from gauntlet.harness.bench.background_loads_option import Companion
 from gauntlet.harness.bench.generator_job import Job
-from gauntlet.harness.bench.generators import Load
+from gauntlet.harness.bench.load_generator_pool import Load
+from gauntlet.harness.bench.setting_combinations import MOST_UNITS, units_of
 
 
 def job_beside(companion: Companion, job: Job, connections: int) -> Job:

@@ -17,8 +17,7 @@ from itertools import pairwise, product
 from statistics import median
 from typing import Any, Final, NamedTuple
 
-from gauntlet.harness.bench.beside_option import NAMED_LOADS
-from gauntlet.harness.bench.cells import Cell, parts_of
+from gauntlet.harness.bench.background_loads_option import NAMED_LOADS
 from gauntlet.harness.bench.confidence_intervals import (
     LEAST_ROUNDS,
     Noise,
@@ -32,6 +31,7 @@ from gauntlet.harness.bench.loads import writes
 from gauntlet.harness.bench.plan import LONG, SHORT, BenchPlan, option
 from gauntlet.harness.bench.request_loops import NO_RESPONSE
 from gauntlet.harness.bench.results import FIGURES, PERCENTILES, Results
+from gauntlet.harness.bench.setting_combinations import Cell, parts_of
 from gauntlet.harness.text.target_names import for_people
 
 WORSE, NOT_WORSE, UNDECIDED = "worse", "not worse", "undecided"

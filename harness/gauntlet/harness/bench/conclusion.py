@@ -9,9 +9,9 @@ from collections.abc import Sequence
 from html import escape
 from typing import Final, NamedTuple
 
-from gauntlet.harness.bench.cells import Cell, members
 from gauntlet.harness.bench.confidence_intervals import Spread
 from gauntlet.harness.bench.results import Results
+from gauntlet.harness.bench.setting_combinations import Cell, members
 
 MARGIN: Final = 0.05
 FASTER, SLOWER, SAME, NOISY = "faster", "slower", f"the same within {MARGIN:.0%}", "too noisy to tell"

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from multiprocessing.connection import Connection
 from typing import Final, NamedTuple, Protocol
 
-from gauntlet.harness.bench.channel import User
+from gauntlet.harness.bench.etcd_connections import User
 from gauntlet.harness.bench.histogram import LONGEST_US, Histogram
 from gauntlet.harness.bench.loads import Sizes
 from gauntlet.harness.bench.pausable_clock import Clock

@@ -1,5 +1,5 @@
-"""A load generator process, which generators.py starts and controls over a pipe. It sends its requests
-through api.wire.
+"""A load generator process, which load_generator_pool.py starts and controls over a pipe. It sends its
+requests through api.wire.
 
 The protocol on the pipe repeats these steps until the pipe is closed:
 
@@ -27,7 +27,7 @@ from pathlib import Path
 from typing import Final
 
 from gauntlet.api.errors import RpcError
-from gauntlet.harness.bench.channel import Dialer
+from gauntlet.harness.bench.etcd_connections import Dialer
 from gauntlet.harness.bench.generator_job import Job, Measured, measured, run_callers
 from gauntlet.harness.bench.loads import BUILT_IN
 from gauntlet.harness.bench.pausable_clock import Clock

@@ -10,9 +10,9 @@ from dataclasses import replace
 from html import escape
 from typing import Final, NamedTuple
 
-from gauntlet.harness.bench.cells import SIZES, Cell
 from gauntlet.harness.bench.conclusion import FASTER, SLOWER, shown_word, word_for
 from gauntlet.harness.bench.results import Results
+from gauntlet.harness.bench.setting_combinations import SIZES, Cell
 from gauntlet.harness.text.target_names import for_people
 
 _IN_FLIGHT: Final = "in_flight"

@@ -8,8 +8,8 @@ import math
 from collections.abc import Iterator, Sequence
 from html import escape
 
-from gauntlet.harness.bench.cells import Cell
 from gauntlet.harness.bench.results import NEVER_MS, Results, Sample
+from gauntlet.harness.bench.setting_combinations import Cell
 from gauntlet.harness.report.log_scale_chart import COLOURS
 from gauntlet.harness.text.target_names import for_people
 

@@ -7,12 +7,12 @@ from collections.abc import Iterator, Sequence
 from itertools import groupby
 from typing import Final
 
-from gauntlet.harness.bench.cells import SIZES, Cell
 from gauntlet.harness.bench.conclusion import Ratio, ratios, svg_chart
 from gauntlet.harness.bench.heat_maps import heat_maps
 from gauntlet.harness.bench.latency_chart import latency_chart
 from gauntlet.harness.bench.requested_rate_check import given_rates
 from gauntlet.harness.bench.results import NEVER_MS, Results
+from gauntlet.harness.bench.setting_combinations import SIZES, Cell
 from gauntlet.harness.bench.summary_sentences import answers, conclusions
 from gauntlet.harness.bench.tables import (
     COLUMNS,

@@ -6,9 +6,9 @@ from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
 
-from gauntlet.harness.bench.cells import Part
 from gauntlet.harness.bench.loads import Sizes
 from gauntlet.harness.bench.plan import BenchPlan
+from gauntlet.harness.bench.setting_combinations import Part
 from gauntlet.harness.confinement.request_allow_list import put_cost
 from gauntlet.harness.settings.external_limits import MIB, new_run_prefix
 from gauntlet.workloads.registry import find

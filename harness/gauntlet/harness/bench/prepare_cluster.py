@@ -14,14 +14,14 @@ from typing import Any
 from gauntlet.api.errors import RpcError
 from gauntlet.harness.bench.background_activities import Scene
 from gauntlet.harness.bench.background_fault import FaultActivity
-from gauntlet.harness.bench.beside_option import activities_of, companions_of
-from gauntlet.harness.bench.cells import Part, parts_of
-from gauntlet.harness.bench.channel import Dialer, User
-from gauntlet.harness.bench.generators import BenchError
-from gauntlet.harness.bench.operation_durations import TIMED
+from gauntlet.harness.bench.background_loads_option import activities_of, companions_of
+from gauntlet.harness.bench.etcd_connections import Dialer, User
+from gauntlet.harness.bench.load_generator_pool import BenchError
 from gauntlet.harness.bench.plan import BenchPlan
 from gauntlet.harness.bench.preloaded_keys import fill_mib, key_sets, keys_below
 from gauntlet.harness.bench.resource_meter import Cost, cost
+from gauntlet.harness.bench.setting_combinations import Part, parts_of
+from gauntlet.harness.bench.time_admin_operations import TIMED
 from gauntlet.harness.bench.unmeasured_requests import find_leader, write_keys
 from gauntlet.harness.confinement.claim import Claim, claim_cluster
 from gauntlet.harness.engine.clients.pool import turn_auth_on_unrecorded

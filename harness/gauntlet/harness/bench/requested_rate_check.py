@@ -6,10 +6,10 @@ from dataclasses import replace
 from statistics import median
 from typing import Any, Final, NamedTuple
 
-from gauntlet.harness.bench.beside_option import NAMED_LOADS
-from gauntlet.harness.bench.cells import KEEPS_UP, Cell
+from gauntlet.harness.bench.background_loads_option import NAMED_LOADS
 from gauntlet.harness.bench.generator_job import histogram
 from gauntlet.harness.bench.results import CLIENT_BOUND, CUT_SHORT, Results, Sample
+from gauntlet.harness.bench.setting_combinations import KEEPS_UP, Cell
 from gauntlet.harness.errors import counted
 from gauntlet.harness.text.target_names import for_people
 

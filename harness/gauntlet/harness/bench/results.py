@@ -20,12 +20,12 @@ from struct import error as StructError
 from typing import Annotated, Any, Final, NamedTuple, Self
 
 import msgspec
-from gauntlet.harness.bench.beside_option import Span
-from gauntlet.harness.bench.cells import KEEPS_UP, Cell, members
+from gauntlet.harness.bench.background_loads_option import Span
 from gauntlet.harness.bench.confidence_intervals import WIDEST, Spread, cost_error_rate, error_rate, paired
 from gauntlet.harness.bench.generator_job import histogram
 from gauntlet.harness.bench.histogram import supports
 from gauntlet.harness.bench.request_loops import NEVER
+from gauntlet.harness.bench.setting_combinations import KEEPS_UP, Cell, members
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.records.format_versions import BASELINE_FORMAT, FIELD
 from gauntlet.harness.text.redaction import redact

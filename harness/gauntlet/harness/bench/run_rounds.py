@@ -19,9 +19,18 @@ from pathlib import Path
 from typing import Any
 
 from gauntlet.harness.bench.alternating_turns import distortion
+from gauntlet.harness.bench.background_loads_option import activities_of
 from gauntlet.harness.bench.baseline import had_long_turns, suspended
-from gauntlet.harness.bench.beside_option import activities_of
-from gauntlet.harness.bench.cells import (
+from gauntlet.harness.bench.conclusion import undecided
+from gauntlet.harness.bench.legacy_alternation import alternating, turn_seconds
+from gauntlet.harness.bench.load_generator_pool import WARM_UP, BenchError, Generators
+from gauntlet.harness.bench.measure_one_target import Visit
+from gauntlet.harness.bench.plan import LONG, SHORT, BenchPlan, split_target
+from gauntlet.harness.bench.preloaded_keys import fill_mib
+from gauntlet.harness.bench.prepare_cluster import Say, provide_for
+from gauntlet.harness.bench.resource_meter import busy_share, fdatasync_ms
+from gauntlet.harness.bench.results import Results, Sample
+from gauntlet.harness.bench.setting_combinations import (
     Cell,
     Part,
     members,
@@ -29,17 +38,8 @@ from gauntlet.harness.bench.cells import (
     varied,
     version_of,
 )
-from gauntlet.harness.bench.conclusion import undecided
-from gauntlet.harness.bench.generators import WARM_UP, BenchError, Generators
-from gauntlet.harness.bench.legacy_alternation import alternating, turn_seconds
-from gauntlet.harness.bench.measurement import Visit
-from gauntlet.harness.bench.plan import LONG, SHORT, BenchPlan, split_target
-from gauntlet.harness.bench.preloaded_keys import fill_mib
-from gauntlet.harness.bench.prepare_cluster import Say, provide_for
-from gauntlet.harness.bench.resource_meter import busy_share, fdatasync_ms
-from gauntlet.harness.bench.results import Results, Sample
 from gauntlet.harness.bench.unmeasured_requests import concurrently
-from gauntlet.harness.confinement.write_budget import affordable
+from gauntlet.harness.confinement.storage_quota_budget import affordable
 from gauntlet.harness.records.harness_versions import commit, versions
 from gauntlet.harness.settings.external_limits import MIB, in_mib
 from gauntlet.harness.targets.local.etcd_proxies import LEASING

@@ -6,7 +6,6 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import Final, NamedTuple
 
-from gauntlet.harness.bench.cells import Cell, members
 from gauntlet.harness.bench.conclusion import (
     FASTER,
     HIGHER,
@@ -21,6 +20,7 @@ from gauntlet.harness.bench.conclusion import (
 )
 from gauntlet.harness.bench.confidence_intervals import LEAST_ROUNDS
 from gauntlet.harness.bench.results import Results, in_digits
+from gauntlet.harness.bench.setting_combinations import Cell, members
 from gauntlet.harness.text.target_names import for_people
 
 MOST_NAMED: Final = 3  # cells in one clause; of more, the clause gives the range

@@ -8,13 +8,13 @@ from itertools import groupby
 from typing import Final, NamedTuple
 
 from gauntlet.harness.bench.baseline import suspended
-from gauntlet.harness.bench.cells import Cell, members
 from gauntlet.harness.bench.conclusion import MARGIN, SHORT_WORDS, Ratio, costs, ratios, shown_word, word_for
 from gauntlet.harness.bench.confidence_intervals import ERROR_RATE
 from gauntlet.harness.bench.histogram import BEYOND
 from gauntlet.harness.bench.plan import SHORT
 from gauntlet.harness.bench.requested_rate_check import given_rates
 from gauntlet.harness.bench.results import CLIENT_BOUND, FIGURES, Results, in_digits
+from gauntlet.harness.bench.setting_combinations import Cell, members
 from gauntlet.harness.bench.summary_sentences import answers
 from gauntlet.harness.bench.target_labels import reported_version, short_name
 from gauntlet.harness.errors import counted

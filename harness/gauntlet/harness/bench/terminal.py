@@ -6,11 +6,11 @@ from collections.abc import Collection, Iterator, Sequence
 from dataclasses import replace
 from typing import Final
 
-from gauntlet.harness.bench.cells import Cell
 from gauntlet.harness.bench.conclusion import SHORT_WORDS, costs, shown_word, word_for
 from gauntlet.harness.bench.confidence_intervals import ERROR_RATE, LEAST_ROUNDS
 from gauntlet.harness.bench.requested_rate_check import SUSTAINED, given_rates
 from gauntlet.harness.bench.results import CLIENT_BOUND, FIGURES, Results, in_digits
+from gauntlet.harness.bench.setting_combinations import Cell
 from gauntlet.harness.bench.summary_sentences import answers
 from gauntlet.harness.bench.tables import head, warnings
 from gauntlet.harness.bench.target_labels import labels, reported_version

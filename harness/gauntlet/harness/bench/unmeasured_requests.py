@@ -13,7 +13,7 @@ from typing import Any, Final
 from gauntlet.api.errors import RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.wire.http2_client import Http2Channel
-from gauntlet.harness.bench.channel import Dialer
+from gauntlet.harness.bench.etcd_connections import Dialer
 from gauntlet.harness.bench.loads import RANGE, SETUP_SECONDS, TXN, Sizes
 from gauntlet.harness.targets import Member
 from gauntlet.harness.targets.grpc_only_member import not_offered

@@ -17,7 +17,7 @@ from math import inf
 from multiprocessing.connection import Connection
 from typing import Any
 
-from gauntlet.harness.bench.channel import Dialer
+from gauntlet.harness.bench.etcd_connections import Dialer
 from gauntlet.harness.bench.generator_job import Job, Measured, measured, run_callers
 from gauntlet.harness.bench.loads import SETUP_SECONDS
 from gauntlet.harness.bench.null_recorders import NoRecords

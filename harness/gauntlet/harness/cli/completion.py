@@ -88,7 +88,7 @@ def toxiproxies(_incomplete: str) -> Words:
 def loads(incomplete: str) -> Words:
     """Returns the completions for the next benchmark load in a comma-separated list."""
     from gauntlet.harness.bench.loads import LOADS
-    from gauntlet.harness.bench.operation_durations import TIMED
+    from gauntlet.harness.bench.time_admin_operations import TIMED
 
     before, comma, _ = incomplete.rpartition(",")
     return [(f"{before}{comma}{name}", load.about()) for name, load in (LOADS | TIMED).items()]
@@ -97,7 +97,7 @@ def loads(incomplete: str) -> Words:
 def activities(incomplete: str) -> Words:
     """Returns the loads, activities and faults that can follow the last comma or plus sign."""
     from gauntlet.harness.bench.background_activities import ACTIVITIES
-    from gauntlet.harness.bench.beside_option import NAMED_LOADS
+    from gauntlet.harness.bench.background_loads_option import NAMED_LOADS
     from gauntlet.harness.bench.loads import LOADS
     from gauntlet.harness.faults.registry import known_faults
 

@@ -8,8 +8,8 @@ from typing import Any
 
 import click
 from gauntlet.harness.settings.option_declaration import join_lists, split_lists
+from gauntlet.harness.settings.output_writable_check import check_output_file, check_output_folder
 from gauntlet.harness.settings.pyproject_table import seconds
-from gauntlet.harness.settings.writable_check import check_output_file, check_output_folder
 
 
 class OutputPath(click.Path):

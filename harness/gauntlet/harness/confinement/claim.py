@@ -17,12 +17,12 @@ from typing import Final, Self
 from gauntlet.api.errors import NO_SPACE, PERMISSION_DENIED, USER_EMPTY, RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.client import EtcdClient
-from gauntlet.harness.confinement import cleanup
+from gauntlet.harness.confinement import delete_keys_and_leases
 from gauntlet.harness.confinement.existing_keys import look_at_prefix
 from gauntlet.harness.confinement.guarded_channel import guarded
 from gauntlet.harness.confinement.request_allow_list import Guard
-from gauntlet.harness.confinement.run_marker import LOOK_SECONDS, Marker
-from gauntlet.harness.confinement.write_budget import Room
+from gauntlet.harness.confinement.run_marker_key import LOOK_SECONDS, Marker
+from gauntlet.harness.confinement.storage_quota_budget import Room
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.records.schema import Account
 from gauntlet.harness.settings.external_limits import (
@@ -114,7 +114,7 @@ class Claim:
 
     async def clear(self) -> None:
         """Removes the keys and leases that the run has created so far. May raise RpcError."""
-        await cleanup.clear(self._session, self.guard.prefix, tuple(self.guard.granted))
+        await delete_keys_and_leases.clear(self._session, self.guard.prefix, tuple(self.guard.granted))
         self.guard.granted.clear()
 
     async def __aenter__(self) -> Self:
@@ -146,7 +146,9 @@ class Claim:
 
     @property
     def _command(self) -> str:
-        return cleanup.command(self._target.name, self.guard.prefix, self._target.options.credentials)
+        return delete_keys_and_leases.command(
+            self._target.name, self.guard.prefix, self._target.options.credentials
+        )
 
     def _why_not(self, error: RpcError) -> str:
         advice = ""
@@ -175,9 +177,13 @@ class Claim:
         try:
             marked = await self._marker.exists()
             if marked or self._marked:
-                leases = await cleanup.existing(session, guard.leases) if guard.is_split else guard.granted
-                await cleanup.remove(session, guard.prefix, tuple(leases))
-        except cleanup.KeysRemain as error:
+                leases = (
+                    await delete_keys_and_leases.existing(session, guard.leases)
+                    if guard.is_split
+                    else guard.granted
+                )
+                await delete_keys_and_leases.remove(session, guard.prefix, tuple(leases))
+        except delete_keys_and_leases.KeysRemain as error:
             self.trouble = f"{error}; run: {self._command}"
         except RpcError as error:
             self.trouble = f"keys and leases may be left ({error.message}); run: {self._command}"

@@ -20,9 +20,13 @@ from gauntlet.harness.conformance import trait_probes
 from gauntlet.harness.conformance.case import Case, Needs
 from gauntlet.harness.conformance.case_client import Exchange, Place, Talk
 from gauntlet.harness.conformance.clusters import NEEDS_REAL_TIME, Arena
+from gauntlet.harness.conformance.detect_other_clients import (
+    compacted_since,
+    written_since,
+    written_while_idle,
+)
 from gauntlet.harness.conformance.expect import Mismatch, NotPossible, words
 from gauntlet.harness.conformance.external_needs import needs_disposable, needs_quiet, obstacle
-from gauntlet.harness.conformance.interference import compacted_since, written_since, written_while_idle
 from gauntlet.harness.conformance.sequences.pairs import Pair
 from gauntlet.harness.conformance.sequences.search import Search
 from gauntlet.harness.conformance.sequences.single_run import NEEDS_ALL_SERVICES

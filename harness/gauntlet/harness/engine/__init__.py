@@ -24,6 +24,6 @@ The liveness trials and the audit share liveness/post_fault_trials.py, which ret
 measures whether the machine is slow. analysis/liveness.py judges the result.
 
 A long run is recorded in epochs, parts that are checked in other processes while the load goes on. A short
-run has one epoch. At a boundary, steps/split_history.py begins the next epoch with the pending calls,
-leases and open streams that recording/epoch_carryover.py has kept.
+run has one epoch. At a boundary, steps/split_history_into_epochs.py begins the next epoch with the pending
+calls, leases and open streams that recording/epoch_carryover.py has kept.
 """

@@ -9,8 +9,8 @@ from gauntlet.checkers.facts import add_later_settings
 from gauntlet.harness.engine.live_run import LiveRun
 from gauntlet.harness.engine.recording.facts_before_load import facts_of_member, save_facts
 from gauntlet.harness.targets.base import Member, Target
+from gauntlet.harness.targets.learned_target_facts import state_of
 from gauntlet.harness.targets.member_parts import ConfigurableProcess
-from gauntlet.harness.targets.private_state import state_of
 
 
 def takes_other_flags(target: Target, member: Member) -> bool:

@@ -15,14 +15,14 @@ from gauntlet.harness.engine.clients.direct_connections import Connections
 from gauntlet.harness.engine.clients.pool import ClientPool
 from gauntlet.harness.engine.liveness.trial_runner import Trials
 from gauntlet.harness.engine.load.application import Application
-from gauntlet.harness.engine.load.workloads import Load
+from gauntlet.harness.engine.load.run_clients import Load
 from gauntlet.harness.engine.planning.prepare import PreparedRun
 from gauntlet.harness.engine.progress import Stop
 from gauntlet.harness.engine.recorder import Recorder, RunClock
 from gauntlet.harness.engine.recording.cluster_journal import Journal
 from gauntlet.harness.engine.recording.epoch_carryover import Carry
 from gauntlet.harness.faults.fault import FaultContext
-from gauntlet.harness.faults.injection.schedule import Schedule
+from gauntlet.harness.faults.injection.execute_schedule import Schedule
 from gauntlet.harness.faults.observers.status_poller import MemberObserver
 from gauntlet.workloads.client import Client
 

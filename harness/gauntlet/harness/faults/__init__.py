@@ -23,7 +23,7 @@ Layers, each of which imports only those below it:
 - registry, shell: the faults by name; faults through a shell at a member
 - kinds: the built-in faults
 - admin_client, key_writes: the calls and the writes that faults make
-- command_effects, quorum_guard: what a command did to members; protects an external cluster's quorum
+- detect_command_effects, quorum_guard: what a command did to members; protects an external cluster's quorum
 - fault: the base class
 - observers: who leads, and who responds
 - declaration, member_roles: what the engine may know of a fault; `leader` and `follower`
@@ -34,7 +34,7 @@ from gauntlet.checkers.environment.effects import Effect
 from gauntlet.harness.faults.catalogue import FAULTS as FAULTS
 from gauntlet.harness.faults.command import Command
 from gauntlet.harness.faults.fault import Fault, FaultContext, Refused
-from gauntlet.harness.faults.injection.schedule import Schedule
+from gauntlet.harness.faults.injection.execute_schedule import Schedule
 from gauntlet.harness.faults.observers.leader import LeaderObserver
 from gauntlet.harness.faults.planning.plan_generator import FaultPlan, Phase, PlannedFault, make_plan
 from gauntlet.harness.faults.registry import FaultSpecError, known_faults, parse_faults

@@ -11,7 +11,7 @@ from random import Random
 from typing import Any
 
 from gauntlet.harness.faults.fault import Fault, Refused
-from gauntlet.harness.faults.kinds.legacy import ALIASES, SMALL
+from gauntlet.harness.faults.kinds.first_release_faults import ALIASES, SMALL
 from gauntlet.harness.faults.registry import BUILT_IN, FaultSpecError, parse_faults
 
 __all__ = ["FAULTS", "GROUPS", "Fault", "FaultKind", "FaultSpecError", "Refused", "parse_faults"]

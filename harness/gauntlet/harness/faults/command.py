@@ -67,7 +67,7 @@ class Command(Fault):
     """
 
     def __init__(self, id: str, params: Params, context: FaultContext) -> None:
-        from gauntlet.harness.faults.command_effects import (
+        from gauntlet.harness.faults.detect_command_effects import (
             Symptoms,  # loads protobuf, which help must not wait for
         )
 

@@ -21,7 +21,7 @@ from gauntlet.harness.faults.observers.status_poller import view_of
 from gauntlet.harness.records.external_cluster_status import UNSEEN_VOTERS, ListedMember
 from gauntlet.harness.targets.base import examination_of
 from gauntlet.harness.targets.external.examination.query_member import listed_members, unconnected
-from gauntlet.harness.targets.private_state import state_of
+from gauntlet.harness.targets.learned_target_facts import state_of
 
 PATIENCE_SECONDS: Final = 4.0  # for an election, or for a member that is just coming back
 ALLOW: Final = "--allow-quorum-loss (in pytest: --gauntlet-allow-quorum-loss)"

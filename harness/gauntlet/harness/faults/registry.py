@@ -14,16 +14,16 @@ from gauntlet.harness.faults.kinds import (
     application,
     disaster_recovery,
     driven_failpoints,
+    first_release_faults,
     follower_snapshot_catchup,
-    legacy,
     machine,
     network,
     packet_loss,
     process,
 )
+from gauntlet.harness.faults.kinds.long_application_outages import OUTAGES
 from gauntlet.harness.faults.kinds.require_leader_streams import Leaderless
 from gauntlet.harness.faults.kinds.traffic_triggered import TRIGGERED, Triggered
-from gauntlet.harness.faults.kinds.traffic_triggered_outages import OUTAGES
 from gauntlet.harness.tools.cache import ToolError
 
 GROUP = "gauntlet.faults"  # of entry points
@@ -129,8 +129,8 @@ def _meant(word: str, known: dict[str, type[Fault]]) -> list[type[Fault]]:
         return [each for each in BUILT_IN if group_of(each) == APPLICATION]
     if word in known:
         return [known[word]]
-    if word in legacy.ALIASES:
-        return [legacy.ALIASES[word]]
+    if word in first_release_faults.ALIASES:
+        return [first_release_faults.ALIASES[word]]
     if ":" in word:
         return [_imported(word)]
     raise FaultSpecError(unknown("fault", word, (*known, *GROUPS), "gauntlet faults", _OF_OTHERS))

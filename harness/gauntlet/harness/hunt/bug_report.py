@@ -15,14 +15,14 @@ from gauntlet.checkers.explain.story import in_words, tell
 from gauntlet.checkers.run import error_of
 from gauntlet.checkers.verdict import Explanation
 from gauntlet.harness.analysis.diagnosis import DIAGNOSIS, Crash, crash_of, diagnosis_in
+from gauntlet.harness.analysis.load_run_directory import read_run
+from gauntlet.harness.analysis.log_lines_on_timeline import read_logs
 from gauntlet.harness.analysis.member_logs import NAME as LOGS
 from gauntlet.harness.analysis.pipeline import judge
-from gauntlet.harness.analysis.reading import read_run
 from gauntlet.harness.analysis.run_checks import find_check
-from gauntlet.harness.analysis.timed_logs import read_logs
 from gauntlet.harness.errors import counted, printable
 from gauntlet.harness.hunt.attempt import Outcome
-from gauntlet.harness.hunt.bug_report_faults import circumstances
+from gauntlet.harness.hunt.describe_faults_for_report import circumstances
 from gauntlet.harness.hunt.findings import Finding
 from gauntlet.harness.hunt.reproducer_writer import SCRIPT
 from gauntlet.harness.hunt.symptoms import DAMAGE, FINDINGS, KNOWN, START, Symptom, evidence

@@ -27,7 +27,7 @@ from typing import Any, Final
 import msgspec
 from gauntlet.harness.analysis.many_runs_verdict import all_caveats
 from gauntlet.harness.errors import HarnessError, counted
-from gauntlet.harness.hunt.application_notes import notes_of
+from gauntlet.harness.hunt.application_warnings import notes_of
 from gauntlet.harness.hunt.attempt import Outcome, tested_in
 from gauntlet.harness.hunt.bug_report import REPORT
 from gauntlet.harness.hunt.episode_coverage_feedback import Table

@@ -24,7 +24,7 @@ from gauntlet.harness.engine.recording.facts_before_load import is_script
 from gauntlet.harness.faults import known_faults, make_plan, parse_faults
 from gauntlet.harness.faults.declaration import declaration_of
 from gauntlet.harness.faults.kinds.follower_snapshot_catchup import SnapshotRecovery
-from gauntlet.harness.faults.kinds.traffic_triggered_outages import OUTAGES
+from gauntlet.harness.faults.kinds.long_application_outages import OUTAGES
 from gauntlet.harness.faults.planning.breakpoint_episode import Episode
 from gauntlet.harness.faults.registry import TRAFFIC
 from gauntlet.harness.faults.shell.faults import BY_SHELL

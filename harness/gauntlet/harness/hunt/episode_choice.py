@@ -3,8 +3,8 @@
 Rules:
 1. A survey, an episode with no trap and no action, shows which sites (places in etcd's code) a stimulus
    reaches. Each stimulus gets one.
-2. The other episodes take a site and an action that have been tried least (interruption_choice.py), and a
-   stimulus that reaches the site often and cheaply (stimuli_reaching_sites.py).
+2. The other episodes take a site and an action that have been tried least (breakpoint_and_action_choice.py),
+   and a stimulus that reaches the site often and cheaply (stimuli_reaching_sites.py).
 3. Sites that are reached together share their weight. Otherwise startup and the main loops would take most of
    it.
 4. A site that is seldom reached gets less weight, because a missed trap costs as much as one that triggers.
@@ -22,8 +22,8 @@ from typing import Final
 
 from gauntlet.checkers.environment.effects import Effect
 from gauntlet.harness.faults.planning.breakpoint_episode import FAIL, Episode, is_file_site
+from gauntlet.harness.hunt.breakpoint_and_action_choice import CRASHES, Actions
 from gauntlet.harness.hunt.episode_coverage_feedback import Table, role_in
-from gauntlet.harness.hunt.interruption_choice import CRASHES, Actions
 from gauntlet.harness.hunt.stimuli_reaching_sites import Place, Routes, affordable
 from gauntlet.harness.plan import Plan
 

@@ -11,7 +11,7 @@ from typing import Final
 
 from gauntlet.harness.faults.planning.breakpoint_episode import FOLLOWER, OTHER, Episode
 from gauntlet.harness.hunt.attempt import Outcome
-from gauntlet.harness.hunt.site_names import leaves_a_trace
+from gauntlet.harness.hunt.parse_code_locations import leaves_a_trace
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.records.schema import Played
 from msgspec import Struct

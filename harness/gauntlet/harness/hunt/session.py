@@ -11,9 +11,9 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
-from gauntlet.harness.confinement import cleanup
+from gauntlet.harness.confinement import delete_keys_and_leases
 from gauntlet.harness.confinement.claim import announcement
-from gauntlet.harness.confinement.write_budget import affordable
+from gauntlet.harness.confinement.storage_quota_budget import affordable
 from gauntlet.harness.engine.planning.cluster_needs import ignored_declarations
 from gauntlet.harness.engine.planning.prepare import prepare
 from gauntlet.harness.engine.progress import Stop, Stopped
@@ -32,9 +32,9 @@ from gauntlet.harness.hunt.draw import (
 )
 from gauntlet.harness.hunt.episode_choice import Aim
 from gauntlet.harness.hunt.episode_coverage_feedback import Table
+from gauntlet.harness.hunt.episodes_for_changed_code import SteeredAim
 from gauntlet.harness.hunt.external_write_budget import Budget
 from gauntlet.harness.hunt.findings import counts
-from gauntlet.harness.hunt.patch_episodes import SteeredAim
 from gauntlet.harness.hunt.search import Search, every
 from gauntlet.harness.hunt.simulate import warm_up
 from gauntlet.harness.hunt.stimuli_reaching_patch import Steering
@@ -319,7 +319,7 @@ def _set_terms(search: Search, asked: Mapping[str, Any], budget: float, say: Say
     load = f"{jobs} at a time, runs of up to {asked['given'].get('rate', max(RATES)):g} steps a second each"
     if plan.confined:
         search.budget = Budget(budget, jobs)
-        command = cleanup.command(plan.target, plan.prefix, plan.credentials)
+        command = delete_keys_and_leases.command(plan.target, plan.prefix, plan.credentials)
         say(announcement(load, plan.prefix, budget * MIB, command))
     elif not plan.spec.features.managed:
         say(disposable_warning(plan.target, load))

@@ -1,6 +1,6 @@
 """Learns which workload steps and faults (stimuli) reach the code that a patch to etcd changes.
 
-patch_episodes.py uses this to steer a bug search's experiments towards the patch.
+episodes_for_changed_code.py uses this to steer a bug search's experiments towards the patch.
 
 Rules:
 1. The goals are the coverage blocks of the changed functions, and the places near them where a breakpoint can
@@ -24,7 +24,7 @@ from typing import Final
 from gauntlet.harness.faults.planning.breakpoint_episode import Episode
 from gauntlet.harness.hunt.attempt import Outcome
 from gauntlet.harness.hunt.episode_coverage_feedback import Table, Tally
-from gauntlet.harness.hunt.site_names import functions_of
+from gauntlet.harness.hunt.parse_code_locations import functions_of
 from gauntlet.harness.targets.instrumented_etcd.changed_code import Distance, Patch
 from gauntlet.harness.targets.instrumented_etcd.coverage import Profile
 

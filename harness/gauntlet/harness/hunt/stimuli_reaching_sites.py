@@ -22,7 +22,7 @@ from gauntlet.harness.faults import parse_faults
 from gauntlet.harness.faults.fault import MEMBERS, USERS
 from gauntlet.harness.faults.planning.breakpoint_episode import FOLLOWER, LEADER, ROLES
 from gauntlet.harness.hunt.episode_coverage_feedback import ALONE, Stimulus, Table, role_in
-from gauntlet.harness.hunt.site_names import is_of_metrics
+from gauntlet.harness.hunt.parse_code_locations import is_of_metrics
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.settings.options import Options
 from gauntlet.harness.targets.target_from_options import provide

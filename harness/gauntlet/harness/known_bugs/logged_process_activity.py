@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from gauntlet.harness.text.member_log import GO_CRASHES, LOGGED_CRASHES, read_log
+from gauntlet.harness.text.member_log_parser import GO_CRASHES, LOGGED_CRASHES, read_log
 
 _INFORMATION: Final = '"level":"info"'
 _VERSION: Final = re.compile(r'"etcd-version":"([^"]+)"')

@@ -29,10 +29,10 @@ from gauntlet.harness.records.schema import members_of
 from gauntlet.harness.report.properties import remark_on
 from gauntlet.harness.report.single_test_page import write_test
 from gauntlet.harness.run import LAST_WORDS, RunResult
+from gauntlet.harness.settings.output_writable_check import check_output_folder
 from gauntlet.harness.settings.pytest_layers import file_of, for_test, is_strict, out_folder
 from gauntlet.harness.settings.pytest_options import expected_verdicts
 from gauntlet.harness.settings.resolve import Resolved, Source
-from gauntlet.harness.settings.writable_check import check_output_folder
 from gauntlet.harness.targets import Target
 from gauntlet.harness.testing import (
     OF_THE_CLUSTER,
@@ -43,7 +43,7 @@ from gauntlet.harness.testing import (
     has_forgotten_scenario,
     open_scenario,
 )
-from gauntlet.harness.text.member_log import read_log
+from gauntlet.harness.text.member_log_parser import read_log
 from gauntlet.harness.text.redaction import redact
 from gauntlet.harness.text.target_names import for_people
 from porcupine.search import Verdict

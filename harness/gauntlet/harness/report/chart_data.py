@@ -25,8 +25,8 @@ from gauntlet.checkers.explain.story import describe, subject
 from gauntlet.checkers.run import Process, Run
 from gauntlet.checkers.verdict import Explanation, first_explanation
 from gauntlet.harness.analysis.diagnosis import diagnosis_in
-from gauntlet.harness.analysis.reading import history_of, scenario_clients
-from gauntlet.harness.analysis.timed_logs import Logs, read_logs
+from gauntlet.harness.analysis.load_run_directory import history_of, scenario_clients
+from gauntlet.harness.analysis.log_lines_on_timeline import Logs, read_logs
 from gauntlet.harness.records.rundir import RunDirectory
 from gauntlet.harness.records.schema import (
     FaultRecord,

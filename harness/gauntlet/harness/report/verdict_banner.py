@@ -13,7 +13,7 @@ from urllib.parse import quote
 
 from gauntlet.checkers.explain.story import what_was_due
 from gauntlet.checkers.guarantees import active
-from gauntlet.harness.analysis.timed_logs import Shown
+from gauntlet.harness.analysis.log_lines_on_timeline import Shown
 from gauntlet.harness.records.rundir import TEST_COMMAND, TEST_FAILURE, RunDirectory
 from gauntlet.harness.report.chart_data import COUNTED_NS, Record, RunFiles, leader_spans
 from gauntlet.harness.report.explanations import drawn

@@ -12,7 +12,7 @@ not recorded twice: report/scenario_steps.py reads them from the history and the
 from gauntlet.api.errors import RpcError
 from gauntlet.harness.errors import ScenarioError
 from gauntlet.harness.scenario.client import Event, RecordedClient, Watch
-from gauntlet.harness.scenario.fault_block import FailpointBlock, FaultBlock
+from gauntlet.harness.scenario.fault_context_manager import FailpointBlock, FaultBlock
 from gauntlet.harness.scenario.scenario import Scenario
 from gauntlet.harness.scenario.sync_and_async import Async, Sync
 from gauntlet.workloads.client import compare, delete, get, put

@@ -15,7 +15,7 @@ from gauntlet.harness.records.external_cluster_status import STATUS_DENIED
 from gauntlet.harness.targets.base import SHELL, Target, examination_of
 from gauntlet.harness.targets.current_members import member_or_spare
 from gauntlet.harness.targets.deadlines import deadlines_of
-from gauntlet.harness.targets.private_state import state_of
+from gauntlet.harness.targets.learned_target_facts import state_of
 
 PATIENT_SECONDS: Final = 10.0
 # Seconds for a leader to confirm a read. One that is cut off uses them up, so a wait begins with few.

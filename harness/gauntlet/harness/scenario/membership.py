@@ -12,8 +12,8 @@ from gauntlet.harness.faults.kinds.permanent_membership_changes import (
     PromoteMember,
     RemoveMember,
 )
-from gauntlet.harness.faults.planning.request import FaultRequest
-from gauntlet.harness.scenario.fault_block import begin, end
+from gauntlet.harness.faults.planning.resolve_requested_fault import FaultRequest
+from gauntlet.harness.scenario.fault_context_manager import begin, end
 from gauntlet.harness.scenario.underlying_run import Session
 from gauntlet.harness.targets import PROCESS
 from gauntlet.harness.targets.current_members import member_or_spare

@@ -11,8 +11,8 @@ from gauntlet.harness.engine.change_member_flags import give_flags, note_change,
 from gauntlet.harness.errors import ScenarioError
 from gauntlet.harness.faults.kinds.process import until_it_serves
 from gauntlet.harness.faults.kinds.scenario_stop_member import KillMember, StopMember
-from gauntlet.harness.faults.planning.request import FaultRequest
-from gauntlet.harness.scenario.fault_block import begin, end
+from gauntlet.harness.faults.planning.resolve_requested_fault import FaultRequest
+from gauntlet.harness.scenario.fault_context_manager import begin, end
 from gauntlet.harness.scenario.member_logs_metrics import log_of
 from gauntlet.harness.scenario.underlying_run import Session
 from gauntlet.harness.targets.base import PROCESS, Member, Target
@@ -21,7 +21,7 @@ from gauntlet.harness.targets.deadlines import deadlines_of
 from gauntlet.harness.targets.errors import TargetSpecError
 from gauntlet.harness.targets.local.cluster import LocalCluster
 from gauntlet.harness.targets.member_parts import ConfigurableProcess
-from gauntlet.harness.text.member_log import NEW_SETTINGS, START_OVER
+from gauntlet.harness.text.member_log_parser import NEW_SETTINGS, START_OVER
 from gauntlet.harness.text.redaction import redact, redact_arguments, remember_arguments
 
 _REFUSAL_SECONDS: Final = 2.0  # in which a member that cannot serve yet may still refuse its flags

@@ -18,15 +18,15 @@ from gauntlet.harness.engine.nemesis.scripted import Script
 from gauntlet.harness.engine.planning.prepare import why_no_relay
 from gauntlet.harness.errors import ScenarioError
 from gauntlet.harness.faults.fault import Fault
-from gauntlet.harness.faults.planning.request import FaultRequest
+from gauntlet.harness.faults.planning.resolve_requested_fault import FaultRequest
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.records.rundir import RunDirectory
 from gauntlet.harness.run import RunResult
 from gauntlet.harness.scenario import member_logs_metrics, membership, restarts, snapshots
 from gauntlet.harness.scenario.client import RecordedClient
 from gauntlet.harness.scenario.event_loop_bridge import Driver
-from gauntlet.harness.scenario.fault_block import FailpointBlock, FaultBlock
-from gauntlet.harness.scenario.fault_choice import choose_failpoint, choose_fault, choose_toxic
+from gauntlet.harness.scenario.fault_arguments_to_request import choose_failpoint, choose_fault, choose_toxic
+from gauntlet.harness.scenario.fault_context_manager import FailpointBlock, FaultBlock
 from gauntlet.harness.scenario.member_choice import check_name
 from gauntlet.harness.scenario.sync_and_async import Async, Mode, Sync, Verbs, verb
 from gauntlet.harness.scenario.underlying_run import WAIT_SECONDS, Session

@@ -33,8 +33,8 @@ Layers, each of which imports only those below it:
 - member, capabilities: the class `Member`; which faults a target supports
 - member_parts: a member's process, disk and clock
 - network, instrumented_etcd: the switchboard and packet loss; builds etcd with hooks
-- health, metrics, failpoints, goroutine_trap: what a member can be asked beside its API
-- authenticated_connection, private_state, errors: unrecorded calls as a user; our own state; exceptions
+- health, metrics, failpoints, goroutine_breakpoint: what a member can be asked beside its API
+- authenticated_connection, learned_target_facts, errors: calls as a user; our own state; exceptions
 """
 
 from importlib import import_module

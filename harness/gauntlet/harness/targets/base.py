@@ -41,6 +41,7 @@ from gauntlet.harness.targets.errors import MemberDied as MemberDied
 from gauntlet.harness.targets.errors import NotServing as NotServing
 from gauntlet.harness.targets.errors import TargetError as TargetError
 from gauntlet.harness.targets.errors import TargetSpecError as TargetSpecError
+from gauntlet.harness.targets.learned_target_facts import state_of
 from gauntlet.harness.targets.links import Links, note_serving
 from gauntlet.harness.targets.member import DIRECT_DIAL_SECONDS as DIRECT_DIAL_SECONDS
 from gauntlet.harness.targets.member import Member as Member
@@ -53,8 +54,7 @@ from gauntlet.harness.targets.member_parts import (
     declared_parts,
 )
 from gauntlet.harness.targets.member_parts import DiskCounts as DiskCounts
-from gauntlet.harness.targets.private_state import state_of
-from gauntlet.harness.text.member_log import crash_excerpt
+from gauntlet.harness.text.member_log_parser import crash_excerpt
 from gauntlet.harness.tools.ports import PortPool
 from gauntlet.harness.transport.tls import Tls
 

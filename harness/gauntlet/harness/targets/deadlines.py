@@ -9,7 +9,7 @@ from gauntlet.harness.settings.options import Options
 from gauntlet.harness.settings.target_spec import TargetSpec
 from gauntlet.harness.settings.validators import for_member
 from gauntlet.harness.targets.base import Target
-from gauntlet.harness.targets.private_state import state_of
+from gauntlet.harness.targets.learned_target_facts import state_of
 
 START_SECONDS: Final = 60.0
 RECOVERY_SECONDS = 30.0

@@ -42,7 +42,7 @@ from gauntlet.harness.transport.tls import Tls
 
 if TYPE_CHECKING:
     from gauntlet.harness.client import EtcdClient
-    from gauntlet.harness.targets.goroutine_trap import Trap
+    from gauntlet.harness.targets.goroutine_breakpoint import Trap
     from gauntlet.harness.transport.channel import Channel, Dial
 
 Part = TypeVar("Part")

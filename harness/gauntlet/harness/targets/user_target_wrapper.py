@@ -16,9 +16,9 @@ from gauntlet.harness.settings.target_spec import TargetSpec
 from gauntlet.harness.targets.base import Target, TargetOptions, connect_members
 from gauntlet.harness.targets.errors import TargetError, TargetSpecError
 from gauntlet.harness.targets.grpc_only_member import offers_all
+from gauntlet.harness.targets.learned_target_facts import state_of
 from gauntlet.harness.targets.member import Member, find_part
 from gauntlet.harness.targets.member_parts import Clock, Disk, Process, declared_parts
-from gauntlet.harness.targets.private_state import state_of
 from gauntlet.harness.tools.cancel_safe_asyncio import shielded
 
 # For each part, the method of Member by which a subclass shows that it does that part's work itself.

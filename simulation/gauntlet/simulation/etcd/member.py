@@ -20,7 +20,7 @@ from gauntlet.harness.targets.local.short_raft_log import short_log
 from gauntlet.harness.targets.machine.data_files import Damage, data_of, flip_bit
 from gauntlet.harness.targets.member import avoids_bug
 from gauntlet.harness.targets.member_parts import StallingDisk, UpgradableProcess
-from gauntlet.harness.text.member_log import DAMAGED, MENDED
+from gauntlet.harness.text.member_log_parser import DAMAGED, MENDED
 from gauntlet.reference.server.release import VERSION
 from gauntlet.simulation.cluster import Cluster
 from gauntlet.simulation.etcd.disk import copy_in, copy_out

@@ -6,8 +6,8 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from gauntlet.harness.targets.goroutine_trap import Trap
-from gauntlet.harness.text.member_log import OPERATION_FAILED, PROCESS_ENDED
+from gauntlet.harness.targets.goroutine_breakpoint import Trap
+from gauntlet.harness.text.member_log_parser import OPERATION_FAILED, PROCESS_ENDED
 from gauntlet.simulation.etcd.sockets import Send
 
 

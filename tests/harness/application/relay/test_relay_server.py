@@ -13,7 +13,7 @@ from gauntlet.api.errors import RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.checkers.registry import judge
 from gauntlet.checkers.run import Process
-from gauntlet.harness.analysis.reading import read_history
+from gauntlet.harness.analysis.load_run_directory import read_history
 from gauntlet.harness.application.relay.server import Relay, Route
 from gauntlet.harness.client import EtcdClient
 from gauntlet.harness.engine.recorder import Recorder, RunClock

@@ -14,7 +14,7 @@ import support
 from gauntlet.api.errors import RpcError
 from gauntlet.api.messages import services
 from gauntlet.api.messages.plain import plain
-from gauntlet.harness.application.relay.calls import Call
+from gauntlet.harness.application.relay.record_calls import Call
 from gauntlet.harness.transport.gateway import gateway_path
 from support.bystander import Bystander
 from support.needs import need

@@ -14,9 +14,9 @@ from gauntlet.harness import cli
 from gauntlet.harness.conformance.sequences import search, single_run
 from gauntlet.harness.conformance.sequences.steps import Entry, Script, Wait
 from gauntlet.harness.conformance.sequences.target_abilities import Abilities
-from gauntlet.harness.conformance.stages import hunt, jobs, replay_on_base, runner
+from gauntlet.harness.conformance.stages import hunt, replay_on_base, runner, subprocess_jobs
 from gauntlet.harness.conformance.stages import time_budget_clock as stage_clock
-from gauntlet.harness.conformance.stages.jobs import Done, rest_of
+from gauntlet.harness.conformance.stages.subprocess_jobs import Done, rest_of
 from gauntlet.harness.conformance.stages.time_budget_clock import Clock
 from gauntlet.harness.hunt import try_other_etcd
 from gauntlet.harness.hunt.attempt import Outcome
@@ -73,11 +73,11 @@ class Stores:
 
     async def call(self, _seconds, _attempt, job, _setup, target, *arguments):
         await asyncio.sleep(0)
-        name = arguments[0].title if job is jobs.play_sequence else job.__name__
+        name = arguments[0].title if job is subprocess_jobs.play_sequence else job.__name__
         if len(arguments) > 1:
             self.shrunk.append(arguments[1])
         shown = self.shown(name, target)
-        again = Plan(target, seed=0) if job is jobs.make_run else (job, target, *arguments[:1])
+        again = Plan(target, seed=0) if job is subprocess_jobs.make_run else (job, target, *arguments[:1])
         done = Done(symptoms=dict.fromkeys(shown, f"repeat {name}"), again=again)
         if shown and f"{name}_rest" in self.patch:
             done.rest = (job, target, replace(arguments[0], title=f"{name}_rest"))

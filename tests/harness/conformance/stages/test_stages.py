@@ -8,8 +8,8 @@ import pytest
 from gauntlet.harness import cli
 from gauntlet.harness.conformance.case import REGISTRY
 from gauntlet.harness.conformance.sequences import search, upgrades
-from gauntlet.harness.conformance.stages import hunt, jobs, runner, time_budget_clock
-from gauntlet.harness.conformance.stages.jobs import Done
+from gauntlet.harness.conformance.stages import hunt, runner, subprocess_jobs, time_budget_clock
+from gauntlet.harness.conformance.stages.subprocess_jobs import Done
 from gauntlet.harness.faults.registry import known_faults
 from gauntlet.harness.hunt.attempt import Outcome
 from gauntlet.harness.hunt.findings import Findings
@@ -29,14 +29,14 @@ def work(monkeypatch, tmp_path):
     seen = SimpleNamespace(jobs=[], results={}, now=0.0, hunts=[], findings=Findings(runs=7), outcomes=[])
 
     async def call(_workers, _seconds, _attempt, job, _setup, target, *arguments):
-        name = arguments[0].title if job is jobs.play_sequence else job.__name__
+        name = arguments[0].title if job is subprocess_jobs.play_sequence else job.__name__
         seen.jobs.append((name, target, arguments))
         if name.startswith("drawn"):
             seen.now += 20
             if seen.now > 100:
                 raise TimeoutError
         await asyncio.sleep(0)
-        default = Done(judged=len(arguments[0]) if job is jobs.run_cases else 1)
+        default = Done(judged=len(arguments[0]) if job is subprocess_jobs.run_cases else 1)
         result = next((done for start, done in seen.results.items() if name.startswith(start)), default)
         if isinstance(result, BaseException):
             raise result
@@ -210,7 +210,7 @@ def test_without_the_previous_release_the_command_says_so_and_goes_on(work, rele
 
 
 def test_an_upgrade_is_a_possible_fault_of_one_etcd():
-    setup = jobs.Setup(seed=1)
+    setup = subprocess_jobs.Setup(seed=1)
     share = runner.Stages("etcd:3.7.4", setup, 60.0, None, print).pairs_played
     assert {"upgrade", "downgrade"} <= {*share.unplayed_faults} - share.reasons.keys()
 

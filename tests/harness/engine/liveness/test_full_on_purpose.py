@@ -7,8 +7,8 @@ import pytest
 from gauntlet.api.errors import NO_SPACE
 from gauntlet.checkers.facts import DEFAULT_QUOTA, Facts, MemberFacts
 from gauntlet.checkers.service.downtime import outages
+from gauntlet.harness.engine.liveness.history_summary_for_audit import Observed
 from gauntlet.harness.engine.liveness.probe_writes import ServiceWrites
-from gauntlet.harness.engine.liveness.state_for_audit import Observed
 from support.history_lines import answer, call, run_of
 
 RAISED = call("Maintenance/Alarm", 0, {"action": "ACTIVATE", "alarm": "NOSPACE", "memberID": 1}, answer(1))

@@ -6,11 +6,11 @@ CI takes each fault through one front end, and the nightly tier takes it through
 from random import Random
 
 import pytest
-from gauntlet.harness.bench.beside_option import activities_of
+from gauntlet.harness.bench.background_loads_option import activities_of
 from gauntlet.harness.faults import FaultSpecError, known_faults
-from gauntlet.harness.faults.kinds.legacy import ALIASES
+from gauntlet.harness.faults.kinds.first_release_faults import ALIASES
 from gauntlet.harness.faults.member_roles import LEADER, ROLES
-from gauntlet.harness.faults.planning.request import request
+from gauntlet.harness.faults.planning.resolve_requested_fault import request
 from gauntlet.harness.records.schema import faults_of, members_of
 from gauntlet.harness.targets.target_from_options import provide
 from gauntlet.harness.testing import ClusterUnderTest, HarnessError, Plan, Settings, run_once

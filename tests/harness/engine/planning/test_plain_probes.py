@@ -8,7 +8,7 @@ import pytest
 from gauntlet.api.errors import Code, RpcError
 from gauntlet.harness.engine.planning.prepare import prepare
 from gauntlet.harness.engine.planning.probe_choice import probe_kind
-from gauntlet.harness.faults.injection import schedule
+from gauntlet.harness.faults.injection import execute_schedule
 from gauntlet.harness.records.schema import members_of, sharp_phases_of
 from gauntlet.harness.testing import Plan, Settings, run_once
 from gauntlet.reference.services.kv import KvService
@@ -167,10 +167,10 @@ def test_writes_go_on_after_one_whose_response_was_lost(run_partial_store, monke
 @pytest.mark.parametrize(("missing", "phases"), [(None, ["s1"]), ("leader", []), ("traffic", [])])
 def test_sharp_phases_need_a_leader_and_links_in_use(missing, phases, run_partial_store, monkeypatch):
     if missing == "leader":
-        monkeypatch.setattr(schedule, "observed_leader", AsyncMock(return_value=None))
+        monkeypatch.setattr(execute_schedule, "observed_leader", AsyncMock(return_value=None))
     if missing == "traffic":
         unused = Mock(is_counted=True, is_shown=AsyncMock(return_value=False))
-        monkeypatch.setattr(schedule, "LinkUse", Mock(before_a_fault=AsyncMock(return_value=unused)))
+        monkeypatch.setattr(execute_schedule, "LinkUse", Mock(before_a_fault=AsyncMock(return_value=unused)))
     result = run_partial_store(faults="all", duration=9, only="s1", until=1)
     assert [phase.id for phase in sharp_phases_of(result.directory)] == phases
     assert {call["rpc"] for call in probe_calls(result)} == {"KV/Put", "KV/Range"}

@@ -12,7 +12,7 @@ import pytest
 from gauntlet.checkers.environment.effects import Effect, causes_of
 from gauntlet.checkers.run import Run
 from gauntlet.harness.analysis.cluster_checks import check_faults
-from gauntlet.harness.analysis.run_context import Cluster
+from gauntlet.harness.analysis.cluster_facts_for_checks import Cluster
 from gauntlet.harness.faults import FaultContext, FaultPlan, Schedule
 from gauntlet.harness.faults.injection.record_toxiproxy_restarts import Replacements
 from gauntlet.harness.faults.kinds.packet_loss import PacketLoss

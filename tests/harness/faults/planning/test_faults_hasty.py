@@ -8,9 +8,9 @@ from gauntlet.harness.faults import FaultSpecError, known_faults, make_plan
 from gauntlet.harness.faults.kinds.disaster_recovery import Disaster
 from gauntlet.harness.faults.kinds.process import Downgrade, Kill, Restart, Upgrade
 from gauntlet.harness.faults.planning import hasty_procedures
-from gauntlet.harness.faults.planning.adapt_for_episode import aimed
 from gauntlet.harness.faults.planning.hasty_procedures import PROCEDURES
-from gauntlet.harness.faults.planning.request import params_of
+from gauntlet.harness.faults.planning.resolve_requested_fault import params_of
+from gauntlet.harness.faults.planning.shorten_and_target_fault import aimed
 from gauntlet.harness.plan import SIMULATED
 from gauntlet.harness.records.rundir import read_lines
 from gauntlet.harness.run import run

@@ -23,7 +23,7 @@ from gauntlet.harness.targets import Target, TargetOptions, create_target
 from gauntlet.harness.targets.base import POWER
 from gauntlet.harness.targets.machine.clock import Clock
 from gauntlet.harness.targets.machine.data_files import cut_short, flip_bit
-from gauntlet.harness.targets.machine.file_copies import Copy
+from gauntlet.harness.targets.machine.restorable_file_backup import Copy
 from gauntlet.harness.targets.machine.strace_write_tracker import Files
 from gauntlet.harness.targets.machine.unsynced_file import FATES, File
 from support.needs import need

@@ -26,7 +26,7 @@ from gauntlet.api.wire import status
 from gauntlet.api.wire.client_connection import HTTP_CODES
 from gauntlet.api.wire.json_values import JsonValues
 from gauntlet.api.wire.protojson import JsonError, read_message
-from gauntlet.harness.application.relay.calls import Call, Caller, Undecodable
+from gauntlet.harness.application.relay.record_calls import Call, Caller, Undecodable
 from gauntlet.harness.transport.gateway import gateway_path
 from google.protobuf import json_format
 from google.protobuf.message import DecodeError

@@ -14,8 +14,8 @@ from typing import Final
 from gauntlet.api.errors import RpcError
 from gauntlet.api.wire.client_connection import HEADER_LIST_BYTES
 from gauntlet.api.wire.http1_content import Chunks, Length
-from gauntlet.harness.application.relay.calls import Caller, Undecodable
 from gauntlet.harness.application.relay.decode_http_exchanges import Exchange, Headers, open_exchange
+from gauntlet.harness.application.relay.record_calls import Caller, Undecodable
 from wsproto.frame_protocol import FrameProtocol
 
 _REQUEST: Final = re.compile(r"(?P<method>[A-Z]+) (?P<path>\S+) HTTP/1\.[01]\s*$")

@@ -8,8 +8,8 @@ from gauntlet.api.errors import Code, RpcError
 from gauntlet.api.wire import frames
 from gauntlet.api.wire.client_connection import HEADER_LIST_BYTES, RESET_CODES
 from gauntlet.api.wire.hpack_decoder import HpackDecoder
-from gauntlet.harness.application.relay.calls import Caller, Undecodable
 from gauntlet.harness.application.relay.decode_http_exchanges import Exchange, open_exchange
+from gauntlet.harness.application.relay.record_calls import Caller, Undecodable
 
 
 class _Direction:

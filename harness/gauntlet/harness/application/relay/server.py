@@ -25,10 +25,10 @@ from gauntlet.api.errors import Code, RpcError
 from gauntlet.api.wire.closing import close_listeners
 from gauntlet.api.wire.frames import PREFACE
 from gauntlet.harness.application.connection_faults import Gate, Withheld
-from gauntlet.harness.application.relay.calls import Caller, Undecodable
 from gauntlet.harness.application.relay.decode_http_exchanges import UNREADABLE
 from gauntlet.harness.application.relay.http1 import Http1
 from gauntlet.harness.application.relay.http2 import Http2
+from gauntlet.harness.application.relay.record_calls import Caller, Undecodable
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.tools.cancel_safe_asyncio import ended
 from gauntlet.harness.transport.tls import Tls

@@ -27,8 +27,8 @@ from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.tools.interrupt import answered_by, interrupted
 
 if TYPE_CHECKING:
-    from gauntlet.harness.bench.cells import Cell
     from gauntlet.harness.bench.results import Results
+    from gauntlet.harness.bench.setting_combinations import Cell
 
 WORSE, UNDECIDED, FAILED = 1, 2, 3
 _BENCH = BenchPlan()
@@ -211,17 +211,17 @@ def bench(
     import msgspec
     from gauntlet.harness.bench.as_json import as_json as for_programs
     from gauntlet.harness.bench.background_activities import ACTIVITIES
+    from gauntlet.harness.bench.background_loads_option import NAMED_LOADS
     from gauntlet.harness.bench.baseline import required_cells, sensitivity, turns_of
-    from gauntlet.harness.bench.beside_option import NAMED_LOADS
-    from gauntlet.harness.bench.cells import check_loads
     from gauntlet.harness.bench.conclusion import undecided
     from gauntlet.harness.bench.loads import LOADS
-    from gauntlet.harness.bench.operation_durations import TIMED
     from gauntlet.harness.bench.page import as_html
     from gauntlet.harness.bench.results import Results
     from gauntlet.harness.bench.run_rounds import Comparison
+    from gauntlet.harness.bench.setting_combinations import check_loads
     from gauntlet.harness.bench.tables import as_markdown
     from gauntlet.harness.bench.terminal import as_text
+    from gauntlet.harness.bench.time_admin_operations import TIMED
     from gauntlet.harness.tools.cancel_safe_asyncio import run_until_interrupted
     from gauntlet.harness.tools.watchdog import scratch
 
@@ -337,7 +337,7 @@ def _make_plan(values: dict[str, Any]) -> BenchPlan:
 
 def _unused_options(plan: BenchPlan) -> list[str]:
     """Returns a warning for each option on the command line that does not have its full effect."""
-    from gauntlet.harness.bench.cells import classes_of, why_unused
+    from gauntlet.harness.bench.setting_combinations import classes_of, why_unused
 
     typed = [field.name for field in fields(plan) if settings.is_typed(field.name)]
     lines = [f"ignored {option_of(name)}: {why}" for name in typed if (why := why_unused(plan, name))]

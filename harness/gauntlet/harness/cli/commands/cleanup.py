@@ -80,8 +80,8 @@ async def _remove(
     """
     import asyncio
 
-    from gauntlet.harness.confinement.cleanup import existing, remove
-    from gauntlet.harness.confinement.run_marker import markers, unmarked_runs
+    from gauntlet.harness.confinement.delete_keys_and_leases import existing, remove
+    from gauntlet.harness.confinement.run_marker_key import markers, unmarked_runs
     from gauntlet.harness.targets.external.unrecorded_client import Session
 
     runs: dict[str, dict[str, int]] = {}

@@ -307,8 +307,8 @@ def _write(path: Path, text: str) -> None:
 def _run_stages(options: Options, seconds: float, since: str, patch: Patch | None, json: Path | None) -> int:
     from gauntlet.checkers.verdict import EXIT_CODES
     from gauntlet.harness.cli.terminal.conformance_stages import stages_as_json, stages_as_text
-    from gauntlet.harness.conformance.stages.jobs import Setup
     from gauntlet.harness.conformance.stages.runner import Stages
+    from gauntlet.harness.conformance.stages.subprocess_jobs import Setup
 
     if seconds == math.inf:
         raise HarnessError("--for must be finite")

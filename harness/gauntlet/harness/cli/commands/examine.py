@@ -39,7 +39,7 @@ def examine(as_json: bool, **values: str) -> int:
     cluster refuses writes or the members could not be compared, and 3 if none could be reached.
     """
     from gauntlet.checkers.verdict import EXIT_CODES
-    from gauntlet.harness.analysis.examine_verdict import examine_alone, grave_bugs, verdict_of
+    from gauntlet.harness.analysis.examine_command_verdict import examine_alone, grave_bugs, verdict_of
     from gauntlet.harness.known_bugs.table import LISTED_ON
     from gauntlet.harness.targets.external.examination import table
     from gauntlet.harness.tools.cancel_safe_asyncio import run_until_interrupted

@@ -29,7 +29,7 @@ from gauntlet.harness.records.rundir import RunDirectory
 from gauntlet.harness.tools.interrupt import answered_by, leave
 
 if TYPE_CHECKING:
-    from gauntlet.harness.cli.terminal.web_ui_progress import LivePage
+    from gauntlet.harness.cli.terminal.send_progress_to_browser import LivePage
     from gauntlet.harness.engine.progress import Observer
 
 
@@ -80,8 +80,8 @@ def run_with(
     plan = settings.make_plan(values, settings.resolve_command(settings.typed(values)))
     if not (ui or ui_listen):
         return execute(plan, out, verbose, as_json)
+    from gauntlet.harness.cli.terminal.send_progress_to_browser import live_page
     from gauntlet.harness.cli.terminal.start_web_ui import wait_for_interrupt
-    from gauntlet.harness.cli.terminal.web_ui_progress import live_page
 
     said = sys.stderr if as_json else sys.stdout
     with live_page(plan, ui_listen or "0") as page:

@@ -14,7 +14,7 @@ from gauntlet.harness.analysis.many_runs_verdict import Series
 from gauntlet.harness.cli.text_layout import command, folded, near
 from gauntlet.harness.errors import counted
 from gauntlet.harness.hunt import summary
-from gauntlet.harness.hunt.application_notes import notes_of
+from gauntlet.harness.hunt.application_warnings import notes_of
 from gauntlet.harness.hunt.bug_report import REPORT
 from gauntlet.harness.hunt.directory import HuntDirectory
 from gauntlet.harness.hunt.findings import Finding, counts, exception_in, hunt_series

@@ -8,7 +8,7 @@ from gauntlet.api import errors
 from gauntlet.api.errors import RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.conformance.case_client import ALL, Talk
-from gauntlet.harness.conformance.cases.auth_users import (
+from gauntlet.harness.conformance.cases.auth_users_and_roles import (
     READ,
     READWRITE,
     WRITE,

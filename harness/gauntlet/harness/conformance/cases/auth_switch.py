@@ -7,7 +7,7 @@ from __future__ import annotations
 from gauntlet.api import errors
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.conformance.case_client import Talk
-from gauntlet.harness.conformance.cases.auth_users import (
+from gauntlet.harness.conformance.cases.auth_users_and_roles import (
     alice,
     auth_case,
     enable,

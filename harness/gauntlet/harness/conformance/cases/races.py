@@ -16,7 +16,7 @@ from gauntlet.api.errors import RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.conformance.case import case
 from gauntlet.harness.conformance.case_client import Talk
-from gauntlet.harness.conformance.cases.auth_users import auth_case
+from gauntlet.harness.conformance.cases.auth_users_and_roles import auth_case
 from gauntlet.harness.conformance.cases.cluster import NOBODY, members
 from gauntlet.harness.conformance.cases.election import campaign
 from gauntlet.harness.conformance.cases.kubernetes import COMPACT_KEY, unchanged

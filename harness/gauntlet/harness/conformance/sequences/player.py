@@ -38,7 +38,7 @@ from gauntlet.harness.faults.injection.scenario_controlled_faults import Blocks
 from gauntlet.harness.faults.kinds.disaster_recovery import NotRebuilt
 from gauntlet.harness.faults.kinds.process import AGREED_SECONDS, DowngradeStuck
 from gauntlet.harness.faults.member_roles import wait_for_leader
-from gauntlet.harness.faults.planning.request import FaultRequest, allowed_kind
+from gauntlet.harness.faults.planning.resolve_requested_fault import FaultRequest, allowed_kind
 from gauntlet.harness.faults.registry import FaultSpecError
 from gauntlet.harness.targets.base import TargetError
 from gauntlet.harness.targets.deadlines import deadlines_of

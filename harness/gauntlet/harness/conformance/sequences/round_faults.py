@@ -22,7 +22,7 @@ from gauntlet.harness.conformance.sequences.steps import FIRST, Begin, End, Lead
 from gauntlet.harness.conformance.sequences.target_abilities import Abilities
 from gauntlet.harness.faults.declaration import declaration_of
 from gauntlet.harness.faults.fault import USERS, Fault
-from gauntlet.harness.faults.planning.adapt_for_episode import aimed
+from gauntlet.harness.faults.planning.shorten_and_target_fault import aimed
 from gauntlet.harness.faults.registry import known_faults
 from gauntlet.harness.targets.base import DISK
 

@@ -12,9 +12,9 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final
 
-from gauntlet.harness.conformance.stages.jobs import Done
 from gauntlet.harness.conformance.stages.replay_on_base import Base, Blame
 from gauntlet.harness.conformance.stages.result import Stage
+from gauntlet.harness.conformance.stages.subprocess_jobs import Done
 from gauntlet.harness.errors import HarnessError, counted
 from gauntlet.harness.hunt.attempt import Outcome
 from gauntlet.harness.hunt.bug_report import REPORT

@@ -26,8 +26,8 @@ from typing import Final
 
 from gauntlet.harness.analysis.member_logs import NAME as LOGS
 from gauntlet.harness.conformance.sequences.search import SHRINK_SECONDS
-from gauntlet.harness.conformance.stages import jobs
-from gauntlet.harness.conformance.stages.jobs import Done, Setup
+from gauntlet.harness.conformance.stages import subprocess_jobs
+from gauntlet.harness.conformance.stages.subprocess_jobs import Done, Setup
 from gauntlet.harness.conformance.stages.time_budget_clock import Clock
 from gauntlet.harness.errors import HarnessError, counted
 from gauntlet.harness.hunt import try_other_etcd as repeat
@@ -330,7 +330,7 @@ class _Replays:
         function, _, *arguments = self._again
         setup = replace(self._setup, repetition=number)
         try:
-            done = await jobs.call(self.workers, setup, (function, target, *arguments))
+            done = await subprocess_jobs.call(self.workers, setup, (function, target, *arguments))
         except HarnessError:
             return None
         return tuple(done.symptoms) or (() if done.judged else None)

@@ -29,11 +29,11 @@ from gauntlet.harness.conformance.sequences.pairs import Pair, Share, share_play
 from gauntlet.harness.conformance.sequences.search import SHRINK_SECONDS
 from gauntlet.harness.conformance.sequences.single_run import why_no_failpoints
 from gauntlet.harness.conformance.sequences.target_abilities import draws_failpoints
-from gauntlet.harness.conformance.stages import jobs as stage_jobs
+from gauntlet.harness.conformance.stages import subprocess_jobs as stage_jobs
 from gauntlet.harness.conformance.stages.hunt import Hunt
-from gauntlet.harness.conformance.stages.jobs import Done, Job, Setup
 from gauntlet.harness.conformance.stages.replay_on_base import Base, Blame
 from gauntlet.harness.conformance.stages.result import Stage
+from gauntlet.harness.conformance.stages.subprocess_jobs import Done, Job, Setup
 from gauntlet.harness.conformance.stages.time_budget_clock import Clock
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.faults.registry import known_faults

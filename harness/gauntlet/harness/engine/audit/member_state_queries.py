@@ -16,12 +16,12 @@ from typing import Final
 from gauntlet.api import errors
 from gauntlet.api.errors import RpcError
 from gauntlet.api.messages import etcdserverpb as pb
-from gauntlet.harness.engine.audit.permissions import LISTED, Guest, list_rights
+from gauntlet.harness.engine.audit.probe_users_and_roles import LISTED, Guest, list_rights
 from gauntlet.harness.engine.clients.pool import ClientPool
 from gauntlet.harness.engine.liveness.admin_rpc_probes import HARMLESS, NO_MEMBER, SCAN_SECONDS, expect
+from gauntlet.harness.engine.liveness.history_summary_for_audit import Observed
 from gauntlet.harness.engine.liveness.service_probes import Service, Services
-from gauntlet.harness.engine.liveness.state_for_audit import Observed
-from gauntlet.harness.engine.load.workloads import Load
+from gauntlet.harness.engine.load.run_clients import Load
 from gauntlet.harness.engine.planning.epochs import has_own_classes
 from gauntlet.harness.engine.planning.prepare import PreparedRun
 from gauntlet.harness.targets.grpc_only_member import not_offered

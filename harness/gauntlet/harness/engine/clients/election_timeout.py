@@ -12,7 +12,7 @@ from gauntlet.harness.client import EtcdClient
 from gauntlet.harness.engine.planning.prepare import PreparedRun
 from gauntlet.harness.targets.base import Target, examination_of
 from gauntlet.harness.targets.deadlines import ASSUMED_ELECTION_TIMEOUT
-from gauntlet.harness.targets.private_state import state_of
+from gauntlet.harness.targets.learned_target_facts import state_of
 from gauntlet.workloads.client import Avoided
 from gauntlet.workloads.registry import checks
 

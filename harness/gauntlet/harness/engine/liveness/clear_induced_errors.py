@@ -20,8 +20,8 @@ from gauntlet.api.errors import RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.checkers.facts import DEFAULT_QUOTA, Facts
 from gauntlet.harness.engine.liveness.admin_rpc_probes import OF_THE_CLUSTER
+from gauntlet.harness.engine.liveness.history_summary_for_audit import Observed
 from gauntlet.harness.engine.liveness.service_probes import Services
-from gauntlet.harness.engine.liveness.state_for_audit import Observed
 from gauntlet.harness.engine.planning.nemesis_choice import choose_nemesis
 from gauntlet.harness.plan import Plan
 from gauntlet.workloads.client import Avoided

@@ -42,7 +42,7 @@ from gauntlet.harness.targets.external.examination.query_member import listed_me
 from gauntlet.harness.targets.external.is_etcd import is_another_store
 from gauntlet.harness.targets.grpc_only_member import not_offered
 from gauntlet.harness.targets.health import NOT_PERMITTED
-from gauntlet.harness.targets.private_state import state_of
+from gauntlet.harness.targets.learned_target_facts import state_of
 from gauntlet.harness.tools.cancel_safe_asyncio import ended
 from gauntlet.workloads.client import OLD_TOKEN, Avoided
 

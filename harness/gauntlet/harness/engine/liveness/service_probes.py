@@ -16,8 +16,8 @@ from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.messages import v3electionpb
 from gauntlet.checkers.facts import Facts
 from gauntlet.harness.engine.clients.store_watch import StoreWatch
-from gauntlet.harness.engine.liveness.state_for_audit import Observed
-from gauntlet.harness.engine.load.services_used import CANCEL, NOTIFY, PROGRESS, Usage, is_no_verdict
+from gauntlet.harness.engine.liveness.history_summary_for_audit import Observed
+from gauntlet.harness.engine.load.request_kinds_sent import CANCEL, NOTIFY, PROGRESS, Usage, is_no_verdict
 from gauntlet.harness.engine.planning.prepare import PreparedRun
 from gauntlet.harness.known_bugs.entry import KnownBug
 from gauntlet.harness.known_bugs.symptoms import (

@@ -14,7 +14,7 @@ from typing import Final
 
 from gauntlet.api.errors import Code, RpcError
 from gauntlet.harness.client import EtcdClient
-from gauntlet.harness.engine.load.services_used import Usage
+from gauntlet.harness.engine.load.request_kinds_sent import Usage
 from gauntlet.harness.engine.planning.prepare import PreparedRun
 from gauntlet.harness.settings.external_limits import probe_key
 from gauntlet.harness.targets.base import examination_of

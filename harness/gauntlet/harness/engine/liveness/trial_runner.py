@@ -12,10 +12,10 @@ from gauntlet.checkers.facts import Facts
 from gauntlet.harness.engine.clients.direct_connections import Connections
 from gauntlet.harness.engine.clients.pool import ClientPool
 from gauntlet.harness.engine.liveness.clear_induced_errors import Remedies
+from gauntlet.harness.engine.liveness.history_summary_for_audit import Observed
 from gauntlet.harness.engine.liveness.post_fault_trials import Liveness
 from gauntlet.harness.engine.liveness.service_probes import Service, Services
-from gauntlet.harness.engine.liveness.state_for_audit import Observed
-from gauntlet.harness.engine.load.workloads import Load
+from gauntlet.harness.engine.load.run_clients import Load
 from gauntlet.harness.engine.planning.prepare import PreparedRun
 from gauntlet.harness.engine.recorder import RunClock
 from gauntlet.harness.engine.recording.cluster_journal import Journal

@@ -35,7 +35,7 @@ from gauntlet.harness.application.recovery_rules import Debts
 from gauntlet.harness.application.relay.server import Relay, Route
 from gauntlet.harness.application.traffic_trigger_state import Moments
 from gauntlet.harness.engine.clients.store_watch import StoreWatch
-from gauntlet.harness.engine.load.services_used import Usage
+from gauntlet.harness.engine.load.request_kinds_sent import Usage
 from gauntlet.harness.engine.planning.fault_choice import possible
 from gauntlet.harness.engine.planning.prepare import PreparedRun
 from gauntlet.harness.engine.recorder import Recorder

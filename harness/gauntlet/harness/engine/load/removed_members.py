@@ -12,11 +12,11 @@ from typing import Final
 
 from gauntlet.api.errors import RpcError
 from gauntlet.api.messages import etcdserverpb as pb
-from gauntlet.harness.engine.load.workloads import Load
+from gauntlet.harness.engine.load.run_clients import Load
 from gauntlet.harness.faults.observers.status_poller import MemberObserver, MemberView
 from gauntlet.harness.targets.base import Target, examination_of
 from gauntlet.harness.targets.external.examination.query_member import ASK_SECONDS
-from gauntlet.harness.targets.private_state import state_of
+from gauntlet.harness.targets.learned_target_facts import state_of
 from gauntlet.harness.tools.cancel_safe_asyncio import shielded
 
 _PAUSE: Final = 0.5

@@ -32,7 +32,7 @@ from gauntlet.harness.faults.declaration import declaration_of
 from gauntlet.harness.faults.fault import observed_leader
 from gauntlet.harness.faults.injection.injector import Inject
 from gauntlet.harness.faults.kinds.process import until_it_serves
-from gauntlet.harness.faults.planning import adapt_for_episode
+from gauntlet.harness.faults.planning import shorten_and_target_fault
 from gauntlet.harness.faults.planning.breakpoint_episode import (
     FAIL,
     FOLLOWER,
@@ -45,7 +45,7 @@ from gauntlet.harness.faults.planning.breakpoint_episode import (
 from gauntlet.harness.faults.planning.plan_generator import PlannedFault
 from gauntlet.harness.records.schema import Played
 from gauntlet.harness.targets.deadlines import deadlines_of
-from gauntlet.harness.targets.private_state import state_of
+from gauntlet.harness.targets.learned_target_facts import state_of
 from gauntlet.harness.tools.cancel_safe_asyncio import ended, raise_errors, wait_until
 from gauntlet.workloads.maintenance import Maintenance
 from gauntlet.workloads.workload import has_begun, steps_of, take_step
@@ -204,7 +204,7 @@ class Episodes(Nemesis):
                 break
             seconds += self._patience(name)
             if kind and kind.only_holds:  # as a pause, which outlasts the trap
-                seconds += self._election * max(adapt_for_episode.ELECTIONS)
+                seconds += self._election * max(shorten_and_target_fault.ELECTIONS)
         return seconds
 
     def _patience(self, action: str) -> float:
@@ -238,7 +238,7 @@ class Episodes(Nemesis):
             return self._beside(self._take(name, member))
         others = [other for other in self._members if other != member]
         members = [member, *self._random.sample(others, len(others))]
-        planned = adapt_for_episode.aimed(kind, next(self._ids), members, self._random, self._election)
+        planned = shorten_and_target_fault.aimed(kind, next(self._ids), members, self._random, self._election)
         crashes = kind.takes_down and not kind.only_holds
         return inject(replace(planned, end=0.0) if at_once and crashes else planned, context)
 

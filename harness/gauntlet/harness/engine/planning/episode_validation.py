@@ -12,7 +12,7 @@ from gauntlet.harness.faults.declaration import declaration_of
 from gauntlet.harness.faults.fault import Fault
 from gauntlet.harness.faults.planning.breakpoint_episode import FAIL
 from gauntlet.harness.faults.planning.plan_generator import LONG
-from gauntlet.harness.faults.planning.request import variant_of
+from gauntlet.harness.faults.planning.resolve_requested_fault import variant_of
 from gauntlet.harness.plan import FaultUnavailable, NotPossible, Plan, PlanError, option_of
 from gauntlet.harness.targets import PROCESS, Target
 from gauntlet.workloads.maintenance import Maintenance

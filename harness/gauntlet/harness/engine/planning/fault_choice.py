@@ -29,8 +29,8 @@ from gauntlet.harness.faults.planning.plan_generator import (
     SERVES_AGAIN,
     overhead_of,
 )
+from gauntlet.harness.faults.planning.schedule_triggered_faults import with_triggered_faults
 from gauntlet.harness.faults.planning.stale_read_phases import with_sharp_phases
-from gauntlet.harness.faults.planning.triggered_rounds import with_triggered_faults
 from gauntlet.harness.faults.registry import ChosenFaults
 from gauntlet.harness.faults.shell.faults import by_shell
 from gauntlet.harness.plan import FaultUnavailable, NotPossible, Plan

@@ -22,13 +22,13 @@ from gauntlet.harness.engine.clients.member_leak_check import leftovers, levels
 from gauntlet.harness.engine.clients.pool import CONNECT_SECONDS, ClientPool
 from gauntlet.harness.engine.live_run import LiveRun
 from gauntlet.harness.engine.liveness.failover_check import FailoverWatch
+from gauntlet.harness.engine.liveness.history_summary_for_audit import Observed
 from gauntlet.harness.engine.liveness.outage_probe import QuorumProbe, measures_outages
 from gauntlet.harness.engine.liveness.probe_writes import ServiceWrites
-from gauntlet.harness.engine.liveness.state_for_audit import Observed
 from gauntlet.harness.engine.liveness.trial_runner import Trials
 from gauntlet.harness.engine.load.application import Application
 from gauntlet.harness.engine.load.removed_members import follow_departures
-from gauntlet.harness.engine.load.workloads import Load
+from gauntlet.harness.engine.load.run_clients import Load
 from gauntlet.harness.engine.planning.fault_choice import possible
 from gauntlet.harness.engine.planning.prepare import PreparedRun
 from gauntlet.harness.engine.progress import Stop
@@ -37,7 +37,7 @@ from gauntlet.harness.engine.recording.cluster_journal import Journal
 from gauntlet.harness.engine.recording.epoch_carryover import Carry
 from gauntlet.harness.engine.recording.facts_before_load import gather_facts, save_facts
 from gauntlet.harness.faults.fault import FaultContext, RunContext
-from gauntlet.harness.faults.injection.schedule import Schedule
+from gauntlet.harness.faults.injection.execute_schedule import Schedule
 from gauntlet.harness.faults.link_traffic_check import LinkUse
 from gauntlet.harness.faults.observers.outside_faults import OutsideFaults
 from gauntlet.harness.faults.observers.status_poller import MemberObserver
@@ -50,9 +50,9 @@ from gauntlet.harness.targets.capabilities import PEER_NETWORK, PEER_PACKETS
 from gauntlet.harness.targets.deadlines import RECOVERY_SECONDS, deadlines_of
 from gauntlet.harness.targets.errors import TargetError
 from gauntlet.harness.targets.external.examination.wait_until_usable import examine_again
+from gauntlet.harness.targets.learned_target_facts import state_of
 from gauntlet.harness.targets.links import peer_links_of
 from gauntlet.harness.targets.member import avoid_bugs
-from gauntlet.harness.targets.private_state import state_of
 from gauntlet.harness.text.redaction import redact_json
 from gauntlet.harness.tools.cancel_safe_asyncio import ended
 from msgspec.structs import replace

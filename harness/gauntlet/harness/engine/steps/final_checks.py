@@ -28,7 +28,7 @@ from gauntlet.harness.targets.errors import NotServing, TargetError
 from gauntlet.harness.targets.external.examination.examine_cluster import Survey, surveyed
 from gauntlet.harness.targets.external.examination.hashes import HASH_SECONDS, compare_hashes
 from gauntlet.harness.targets.external.examination.voter_states import missing_voters
-from gauntlet.harness.targets.private_state import state_of
+from gauntlet.harness.targets.learned_target_facts import state_of
 from gauntlet.workloads.client import ALL
 
 SECOND_CHANCE: Final = 5.0  # seconds for the members to serve, where the nemesis has waited in vain

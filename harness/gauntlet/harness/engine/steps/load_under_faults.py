@@ -15,8 +15,8 @@ from gauntlet.harness.engine.live_run import LiveRun
 from gauntlet.harness.engine.nemesis.base import OVERTIME, Nemesis
 from gauntlet.harness.engine.progress import LOAD, Stopped
 from gauntlet.harness.engine.recorder import RunClock
-from gauntlet.harness.engine.steps.split_history import BACKLOG, Borders
-from gauntlet.harness.faults.injection.schedule import still_owed
+from gauntlet.harness.engine.steps.split_history_into_epochs import BACKLOG, Borders
+from gauntlet.harness.faults.injection.execute_schedule import still_owed
 from gauntlet.harness.targets.deadlines import deadlines_of
 from gauntlet.harness.targets.errors import TargetError
 from gauntlet.harness.targets.external.is_etcd import is_another_store

@@ -25,7 +25,7 @@ from gauntlet.harness.faults.injection.injector import Inject, Injector
 from gauntlet.harness.faults.injector_dependencies import Clock
 from gauntlet.harness.faults.kinds.scenario_stop_member import StopMember
 from gauntlet.harness.faults.planning.plan_generator import HeldFault
-from gauntlet.harness.faults.planning.request import FaultRequest
+from gauntlet.harness.faults.planning.resolve_requested_fault import FaultRequest
 from gauntlet.harness.targets.base import TargetError, wait_for_members
 from gauntlet.harness.targets.current_members import death_in
 from gauntlet.harness.targets.deadlines import deadlines_of

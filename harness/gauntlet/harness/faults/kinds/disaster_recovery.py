@@ -50,7 +50,7 @@ from gauntlet.harness.targets.machine.data_files import DATABASE
 from gauntlet.harness.targets.member import last_failure
 from gauntlet.harness.targets.needs import ALL_LINKS
 from gauntlet.harness.targets.snapshot_restore import Restoration
-from gauntlet.harness.text.member_log import RESTORED
+from gauntlet.harness.text.member_log_parser import RESTORED
 from gauntlet.harness.tools.cancel_safe_asyncio import shielded
 
 if TYPE_CHECKING:

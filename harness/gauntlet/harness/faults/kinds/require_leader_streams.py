@@ -19,7 +19,7 @@ from gauntlet.harness.faults.declaration import Assumption, declares
 from gauntlet.harness.faults.fault import note_failure, noting_failure, observer_of
 from gauntlet.harness.faults.kinds.network import Isolate
 from gauntlet.harness.targets.deadlines import ASSUMED_ELECTION_TIMEOUT
-from gauntlet.harness.targets.private_state import state_of
+from gauntlet.harness.targets.learned_target_facts import state_of
 
 if TYPE_CHECKING:
     from gauntlet.harness.client import Stream

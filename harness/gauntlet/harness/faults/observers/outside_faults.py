@@ -41,7 +41,7 @@ from gauntlet.harness.targets.external.examination.query_member import (
     is_silence,
 )
 from gauntlet.harness.targets.grpc_only_member import not_offered
-from gauntlet.harness.targets.private_state import state_of
+from gauntlet.harness.targets.learned_target_facts import state_of
 from gauntlet.workloads.workload import together
 
 Record = dict[str, Any]

@@ -15,7 +15,7 @@ from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.faults.injector_dependencies import Clock, Writer
 from gauntlet.harness.targets.base import Target
 from gauntlet.harness.targets.external.examination.query_member import is_disconnection, is_silence
-from gauntlet.harness.targets.private_state import state_of
+from gauntlet.harness.targets.learned_target_facts import state_of
 
 LEAST_SECONDS: Final = 1.0  # of a stall, unless the election timeout is shorter
 

@@ -17,7 +17,7 @@ from typing import Final
 from gauntlet.harness.faults.fault import Fault, Params
 from gauntlet.harness.faults.kinds import (
     driven_failpoints,
-    legacy,
+    first_release_faults,
     machine,
     network,
     process,
@@ -30,7 +30,7 @@ from gauntlet.harness.faults.shell import faults as shell
 
 HOLDING: Final[Mapping[type[Fault], Params]] = {
     network.Isolate: {},
-    legacy.IsolateLeader: {},
+    first_release_faults.IsolateLeader: {},
     shell.Isolate: {},
     network.StaleLeader: {},
     process.Pause: {},

@@ -28,7 +28,7 @@ from typing import Any
 from gauntlet.harness.errors import unknown
 from gauntlet.harness.faults.fault import as_meant
 from gauntlet.harness.faults.planning.plan_generator import FaultPlan, Phase, PlannedFault
-from gauntlet.harness.faults.planning.request import request
+from gauntlet.harness.faults.planning.resolve_requested_fault import request
 from gauntlet.harness.faults.registry import FaultSpecError
 from gauntlet.harness.settings.pyproject_table import command_from, read_toml, seconds
 from gauntlet.harness.targets.capabilities import Capabilities

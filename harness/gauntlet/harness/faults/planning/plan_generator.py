@@ -31,7 +31,7 @@ from typing import Any
 
 from gauntlet.harness.faults.catalogue import FaultKind
 from gauntlet.harness.faults.fault import Fault, as_meant
-from gauntlet.harness.faults.kinds.legacy import ALIASES, for_cluster_of
+from gauntlet.harness.faults.kinds.first_release_faults import ALIASES, for_cluster_of
 from gauntlet.harness.faults.kinds.process import Restart
 from gauntlet.harness.faults.planning.first_faults import (
     LAG_SECONDS,

@@ -29,9 +29,9 @@ from gauntlet.harness.targets.base import (
     examination_of,
 )
 from gauntlet.harness.targets.grpc_only_member import ApiOnlyMember, offers_all
+from gauntlet.harness.targets.learned_target_facts import state_of
 from gauntlet.harness.targets.links import CLIENT, links_through
 from gauntlet.harness.targets.network.packet_loss import missing_for_packet_loss
-from gauntlet.harness.targets.private_state import state_of
 from gauntlet.harness.tools.cancel_safe_asyncio import shielded
 from gauntlet.harness.tools.ports import PortPool
 from gauntlet.harness.toxiproxy.launch import OURS, ToxiproxyServer, start_toxiproxy

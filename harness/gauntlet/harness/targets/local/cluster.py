@@ -88,7 +88,7 @@ from gauntlet.harness.targets.network.peer_switchboard_client import (
     SwitchboardClient,
     SwitchboardError,
 )
-from gauntlet.harness.text.member_log import crash_excerpt
+from gauntlet.harness.text.member_log_parser import crash_excerpt
 from gauntlet.harness.tools.cancel_safe_asyncio import shielded
 from gauntlet.harness.tools.ports import PortPool
 from gauntlet.harness.tools.watchdog import guard_directory

@@ -52,7 +52,7 @@ from gauntlet.harness.targets.local.startup_log_diagnosis import (
     collision_error,
 )
 from gauntlet.harness.targets.member_parts import Process
-from gauntlet.harness.text.member_log import crash_excerpt
+from gauntlet.harness.text.member_log_parser import crash_excerpt
 from gauntlet.harness.tools.cache import is_program
 from gauntlet.harness.tools.cancel_safe_asyncio import shielded
 from gauntlet.harness.tools.find import architecture_variables, etcd_version_in, find_toxiproxy

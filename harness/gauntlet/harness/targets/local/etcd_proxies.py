@@ -35,10 +35,10 @@ from gauntlet.harness.targets.base import (
 from gauntlet.harness.targets.capabilities import Capabilities
 from gauntlet.harness.targets.health import Health
 from gauntlet.harness.targets.instrumented_etcd.build import Binary
+from gauntlet.harness.targets.learned_target_facts import state_of
 from gauntlet.harness.targets.local.member_programs import installed_instead, program
 from gauntlet.harness.targets.member import note_health
-from gauntlet.harness.targets.private_state import state_of
-from gauntlet.harness.text.member_log import crash_excerpt
+from gauntlet.harness.text.member_log_parser import crash_excerpt
 from gauntlet.harness.tools.cancel_safe_asyncio import shielded
 from gauntlet.harness.tools.ports import PortPool
 from gauntlet.harness.tools.spawn import Child, spawn, tail

@@ -55,7 +55,7 @@ from gauntlet.harness.targets.member_parts import (
     StallingDisk,
     UpgradableProcess,
 )
-from gauntlet.harness.text.member_log import DAMAGED, MENDED, NEW_SETTINGS, RESTORED, START_OVER
+from gauntlet.harness.text.member_log_parser import DAMAGED, MENDED, NEW_SETTINGS, RESTORED, START_OVER
 from gauntlet.harness.tools.cancel_safe_asyncio import shielded
 from gauntlet.harness.tools.process_info import open_files, process_state
 from gauntlet.harness.tools.spawn import Child, spawn, tail

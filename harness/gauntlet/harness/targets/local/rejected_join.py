@@ -11,7 +11,7 @@ import re
 from collections.abc import Iterable
 from typing import Final
 
-from gauntlet.harness.text.member_log import LogLine, parse
+from gauntlet.harness.text.member_log_parser import LogLine, parse
 
 TURNED_AWAY: Final = re.compile(
     "error validating peerURLs|cannot fetch cluster info|incompatible with current running cluster"

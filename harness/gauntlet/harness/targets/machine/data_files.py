@@ -14,7 +14,7 @@ from pathlib import Path
 from random import Random
 from typing import BinaryIO
 
-from gauntlet.harness.targets.machine.file_copies import Copy, chunks
+from gauntlet.harness.targets.machine.restorable_file_backup import Copy, chunks
 from gauntlet.harness.targets.machine.unsynced_file import SECTOR
 
 DATABASE = "member/snap/db"  # in a data directory

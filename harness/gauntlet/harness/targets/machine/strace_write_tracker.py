@@ -17,7 +17,7 @@ from pathlib import Path
 from random import Random
 from typing import BinaryIO, Final
 
-from gauntlet.harness.targets.machine.file_copies import Copy
+from gauntlet.harness.targets.machine.restorable_file_backup import Copy
 from gauntlet.harness.targets.machine.unsynced_file import Changes
 
 _OPENS: Final = ("open", "openat", "openat2", "creat")

@@ -9,7 +9,7 @@ from gauntlet.harness.records.external_cluster_status import Examination, Severi
 from gauntlet.harness.targets.base import NotServing, Target, TargetError
 from gauntlet.harness.targets.external.examination import table
 from gauntlet.harness.targets.external.examination.examine_cluster import surveyed
-from gauntlet.harness.targets.private_state import state_of
+from gauntlet.harness.targets.learned_target_facts import state_of
 from gauntlet.harness.tools.undo_commands import needing_repair
 
 QUIET_SECONDS: Final = 2.0  # of waiting, before the user is told why

@@ -12,8 +12,8 @@ from gauntlet.checkers.facts import Facts
 from gauntlet.harness.confinement.request_allow_list import Guard
 from gauntlet.harness.engine.clients.pool import ClientPool
 from gauntlet.harness.engine.load.epoch_keys import epoch_prefix
+from gauntlet.harness.engine.load.request_kinds_sent import Usage
 from gauntlet.harness.engine.load.required_rpc_tracker import Evidence
-from gauntlet.harness.engine.load.services_used import Usage
 from gauntlet.harness.engine.planning.cluster_needs import ignored_needs
 from gauntlet.harness.engine.planning.episode_validation import helpers
 from gauntlet.harness.engine.planning.epochs import starts_again
@@ -24,7 +24,7 @@ from gauntlet.harness.faults.fault import MEMBERS, USERS
 from gauntlet.harness.records.schema import Clients
 from gauntlet.harness.targets import PROCESS
 from gauntlet.harness.targets.external.is_etcd import is_another_store
-from gauntlet.harness.targets.private_state import state_of
+from gauntlet.harness.targets.learned_target_facts import state_of
 from gauntlet.harness.tools.cancel_safe_asyncio import ended, raise_errors
 from gauntlet.workloads.chase import PROBING, Chaser, Probing
 from gauntlet.workloads.client import Client

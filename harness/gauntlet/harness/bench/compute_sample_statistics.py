@@ -9,8 +9,8 @@ import math
 from collections.abc import Mapping
 from typing import Final
 
-from gauntlet.harness.bench.generators import Load
 from gauntlet.harness.bench.histogram import LONGEST_US, Histogram
+from gauntlet.harness.bench.load_generator_pool import Load
 from gauntlet.harness.bench.request_loops import SLOT
 from gauntlet.harness.bench.resource_meter import Cost
 from gauntlet.harness.bench.results import NEVER_MS, PERCENTILES, Kind, Timeline

@@ -17,7 +17,7 @@ from gauntlet.harness.faults.admin_client import HASTY
 from gauntlet.harness.faults.command import Command
 from gauntlet.harness.faults.declaration import is_built_in
 from gauntlet.harness.faults.fault import Causes, Fault
-from gauntlet.harness.faults.kinds.legacy import for_cluster_of
+from gauntlet.harness.faults.kinds.first_release_faults import for_cluster_of
 from gauntlet.harness.faults.member_roles import FOLLOWER, LEADER, ROLES
 from gauntlet.harness.faults.planning.hasty_procedures import PROCEDURES
 from gauntlet.harness.faults.planning.plan_generator import PlannedFault

@@ -11,7 +11,7 @@ from gauntlet.harness.faults.declaration import declaration_of
 from gauntlet.harness.faults.fault import Fault, Refused
 from gauntlet.harness.faults.kinds.failpoint_arming import Failpoint
 from gauntlet.harness.faults.kinds.process import until_it_serves
-from gauntlet.harness.faults.planning.request import FaultRequest
+from gauntlet.harness.faults.planning.resolve_requested_fault import FaultRequest
 from gauntlet.harness.scenario.sync_and_async import Mode, Verbs, verb
 from gauntlet.harness.scenario.underlying_run import Session
 from gauntlet.harness.targets.deadlines import deadlines_of

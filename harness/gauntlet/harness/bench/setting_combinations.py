@@ -13,10 +13,10 @@ from typing import Any, Final, NamedTuple, Self
 
 from gauntlet.harness.bench.background_activities import ACTIVITIES
 from gauntlet.harness.bench.background_fault import FaultActivity
-from gauntlet.harness.bench.beside_option import NAMED_LOADS, activities_of, companions_of
+from gauntlet.harness.bench.background_loads_option import NAMED_LOADS, activities_of, companions_of
 from gauntlet.harness.bench.loads import BUILT_IN, LOADS, Lease, Sizes, writes
-from gauntlet.harness.bench.operation_durations import TIMED
 from gauntlet.harness.bench.plan import AUTO, NONE, SHORT, BenchPlan, BenchPlanError, Usual
+from gauntlet.harness.bench.time_admin_operations import TIMED
 from gauntlet.harness.errors import unknown
 from gauntlet.workloads.registry import find
 from porcupine.subclasses import as_meant

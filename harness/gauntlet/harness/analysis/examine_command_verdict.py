@@ -24,7 +24,7 @@ from gauntlet.harness.targets.external.examination.examine_cluster import (
 )
 from gauntlet.harness.targets.external.examination.voter_states import missing_voters
 from gauntlet.harness.targets.external.is_etcd import identified_versions
-from gauntlet.harness.targets.private_state import state_of
+from gauntlet.harness.targets.learned_target_facts import state_of
 from porcupine.search import Verdict
 
 

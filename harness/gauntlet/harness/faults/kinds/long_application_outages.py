@@ -1,7 +1,7 @@
 """Faults triggered by the traffic of the service under test that last as long as real outages do.
 
 Each lasts for `away_seconds`, unless the service works around it earlier. A run includes them only if they
-are named explicitly, and faults/planning/triggered_rounds.py schedules them.
+are named explicitly, and faults/planning/schedule_triggered_faults.py schedules them.
 """
 
 from __future__ import annotations

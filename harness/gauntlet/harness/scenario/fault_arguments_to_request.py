@@ -16,7 +16,7 @@ from gauntlet.harness.faults.kinds.failpoint_arming import Failpoint, PanicFailp
 from gauntlet.harness.faults.kinds.network import LinkFault
 from gauntlet.harness.faults.kinds.require_leader_streams import Leaderless
 from gauntlet.harness.faults.kinds.toxic import ClientToxic, PeerToxic
-from gauntlet.harness.faults.planning.request import FaultRequest, allowed_kind, request
+from gauntlet.harness.faults.planning.resolve_requested_fault import FaultRequest, allowed_kind, request
 from gauntlet.harness.faults.registry import known_faults
 from gauntlet.harness.scenario.underlying_run import Session
 from gauntlet.harness.targets.base import FAILPOINTS

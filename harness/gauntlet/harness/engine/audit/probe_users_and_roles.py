@@ -12,7 +12,7 @@ from gauntlet.api import errors
 from gauntlet.api.errors import RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.engine.liveness.admin_rpc_probes import expect
-from gauntlet.harness.engine.liveness.state_for_audit import Observed, Range
+from gauntlet.harness.engine.liveness.history_summary_for_audit import Observed, Range
 from gauntlet.harness.faults.fault import ROOT
 from gauntlet.workloads.client import OLD_TOKEN, Client, delete
 from gauntlet.workloads.workload import together

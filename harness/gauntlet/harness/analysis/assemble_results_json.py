@@ -12,9 +12,9 @@ from gauntlet.checkers.verdict import CheckResult, first_explanation
 from gauntlet.harness.analysis.application_verdict import APPLICATION, exit_hints, parts
 from gauntlet.harness.analysis.caveats import reservations
 from gauntlet.harness.analysis.diagnosis import add_diagnosis
+from gauntlet.harness.analysis.load_run_directory import SavedRun
 from gauntlet.harness.analysis.planned_checks import of_an_application
 from gauntlet.harness.analysis.property_verdicts import derive
-from gauntlet.harness.analysis.reading import SavedRun
 from gauntlet.harness.analysis.requested_faults import account
 from gauntlet.harness.analysis.run_checks import Checked
 from gauntlet.harness.analysis.undecided import add_untested, why_undecided

@@ -9,7 +9,7 @@ from typing import Final
 
 from gauntlet.checkers.explain.diagnosis import Diagnosis
 from gauntlet.harness.analysis.diagnosis import lead_up
-from gauntlet.harness.analysis.timed_logs import read_logs
+from gauntlet.harness.analysis.log_lines_on_timeline import read_logs
 from gauntlet.harness.errors import printable
 from gauntlet.harness.faults.planning.breakpoint_episode import TRAP
 from gauntlet.harness.hunt.shell_script import Line, stock_script

@@ -25,7 +25,7 @@ from gauntlet.checkers.environment.effects import NEVER
 from gauntlet.harness.application.output import log_of, read_output, readable
 from gauntlet.harness.records.rundir import SIMULATION, RunDirectory
 from gauntlet.harness.records.schema import FaultRecord, Members, faults_of
-from gauntlet.harness.text.member_log import INSTALLS_SNAPSHOT, json_fields, read_log
+from gauntlet.harness.text.member_log_parser import INSTALLS_SNAPSHOT, json_fields, read_log
 
 MOST_BYTES = 64_000_000  # of one log; what comes later is not on the time axis
 LONGEST_LINE = 220  # characters of a line that is shown

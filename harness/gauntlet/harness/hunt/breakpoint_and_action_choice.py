@@ -22,7 +22,7 @@ from typing import Final
 
 from gauntlet.harness.faults.planning.breakpoint_episode import FAIL, is_file_site
 from gauntlet.harness.hunt.episode_coverage_feedback import Table
-from gauntlet.harness.hunt.site_names import object_of, package_of
+from gauntlet.harness.hunt.parse_code_locations import object_of, package_of
 from gauntlet.harness.hunt.stimuli_reaching_sites import Place, Routes, affordable
 
 STIMULUS: Final = "stimulus"  # the kind of all actions that are not listed by their name

@@ -25,7 +25,7 @@ from typing import Any
 from gauntlet.harness.faults.fault import Fault, FaultContext, names_no_leader, observed_leader
 from gauntlet.harness.faults.injection.injector import Injector
 from gauntlet.harness.faults.injector_dependencies import Clock, SharpLoad, Writer
-from gauntlet.harness.faults.kinds.legacy import also_with_target
+from gauntlet.harness.faults.kinds.first_release_faults import also_with_target
 from gauntlet.harness.faults.link_traffic_check import LinkUse
 from gauntlet.harness.faults.planning.plan_generator import (
     SECOND_TURN,

@@ -14,29 +14,29 @@ from gauntlet.api.errors import RpcError
 from gauntlet.harness.bench.alternating_turns import Turns
 from gauntlet.harness.bench.background_activities import Scene
 from gauntlet.harness.bench.background_loads import duration_of, job_beside
-from gauntlet.harness.bench.beside_option import (
+from gauntlet.harness.bench.background_loads_option import (
     Progress,
     Span,
     activities_of,
     companions_of,
     run_activities,
 )
-from gauntlet.harness.bench.cells import KEEPS_UP, Cell, Part, climb, members, units_of, varied
-from gauntlet.harness.bench.generator_job import Job
-from gauntlet.harness.bench.generators import OPEN_END, Generators, Load
-from gauntlet.harness.bench.legacy_alternation import Participant
-from gauntlet.harness.bench.operation_durations import TIMED, Timed
-from gauntlet.harness.bench.plan import AUTO, LEADER, BenchPlan
-from gauntlet.harness.bench.prepare_cluster import BenchCluster, Say, needs_of, writing_cells
-from gauntlet.harness.bench.resource_meter import SETTLE_SECONDS, cpu_seconds, settle
-from gauntlet.harness.bench.results import CUT_SHORT, Kind, Sample
-from gauntlet.harness.bench.sample_figures import (
+from gauntlet.harness.bench.compute_sample_statistics import (
     cost_figures,
     kinds_of,
     latency_figures,
     load_figures,
     timeline_of,
 )
+from gauntlet.harness.bench.generator_job import Job
+from gauntlet.harness.bench.legacy_alternation import Participant
+from gauntlet.harness.bench.load_generator_pool import OPEN_END, Generators, Load
+from gauntlet.harness.bench.plan import AUTO, LEADER, BenchPlan
+from gauntlet.harness.bench.prepare_cluster import BenchCluster, Say, needs_of, writing_cells
+from gauntlet.harness.bench.resource_meter import SETTLE_SECONDS, cpu_seconds, settle
+from gauntlet.harness.bench.results import CUT_SHORT, Kind, Sample
+from gauntlet.harness.bench.setting_combinations import KEEPS_UP, Cell, Part, climb, members, units_of, varied
+from gauntlet.harness.bench.time_admin_operations import TIMED, Timed
 from gauntlet.harness.bench.unmeasured_requests import response_seconds
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.settings.target_spec import TargetSpec

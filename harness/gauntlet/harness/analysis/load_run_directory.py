@@ -17,13 +17,13 @@ from gauntlet.checkers.run import UNLIMITED, Load, ScenarioClients
 from gauntlet.checkers.timeline.misreported import correct_responses
 from gauntlet.checkers.traits import apply_traits
 from gauntlet.harness.analysis.application_verdict import APPLICATION
+from gauntlet.harness.analysis.log_lines_on_timeline import Logs, read_logs
 from gauntlet.harness.analysis.member_logs import (
     LOST_RENAME,
     skipped_a_lost_snapshot,
     took_damage_for_an_end,
 )
 from gauntlet.harness.analysis.planned_checks import planned
-from gauntlet.harness.analysis.timed_logs import Logs, read_logs
 from gauntlet.harness.known_bugs.hints import Lookalikes
 from gauntlet.harness.known_bugs.logged_process_activity import Lives
 from gauntlet.harness.known_bugs.matching import affecting, avoided, recognise

@@ -20,8 +20,8 @@ from typing import Final
 
 from gauntlet.harness.faults.fault import APPLICATION
 from gauntlet.harness.faults.kinds.application import AppKill
+from gauntlet.harness.faults.kinds.long_application_outages import OUTAGES
 from gauntlet.harness.faults.kinds.traffic_triggered import CompactWhileAway, HoldWatch, Triggered
-from gauntlet.harness.faults.kinds.traffic_triggered_outages import OUTAGES
 from gauntlet.harness.faults.planning.plan_generator import FaultPlan, Phase, PlannedFault
 from gauntlet.harness.faults.registry import ChosenFaults
 
