@@ -83,7 +83,7 @@ def test_a_default_run(newest: Releases, tmp_path: Path) -> None:
 
 @pytest.mark.skipif(sys.platform != "linux", reason="needs Linux")
 def test_a_simulated_run_replays(newest: Releases, tmp_path: Path) -> None:
-    printed = newest.gauntlet(f"simulate --target simulated:etcd:{newest.etcd} --seed 1", tmp_path)
-    assert f"({newest.go}, binary " in printed, f"with {newest}, another Go built etcd"
-    [run] = tmp_path.glob("gauntlet-runs/*/plan.json")
-    newest.gauntlet(f"replay {run.parent.relative_to(tmp_path)}", tmp_path)
+    newest.gauntlet(f"simulate --target simulated:etcd:{newest.etcd} --seed 1", tmp_path)
+    [plan] = tmp_path.glob("gauntlet-runs/*/plan.json")
+    assert f"({newest.go}, binary " in plan.read_text(), f"with {newest}, another Go built etcd"
+    newest.gauntlet(f"replay {plan.parent.relative_to(tmp_path)}", tmp_path)

@@ -42,8 +42,9 @@ def sum_up(saved: SavedRun, checked: Checked, suspect: Run | None, seconds: floa
     directory, plan, members = saved.directory, saved.plan, saved.members
     missing, spoiled_by = directory.missing_lines(), saved.stored.get(SPOILED_BY, "")
     worthless = missing or (spoiled_by and f"a known bug ({spoiled_by}) had spoiled the cluster")
-    properties = derive([] if missing else checked.reported, checked.went_through, plan.require, worthless)
-    deciding = as_required(checked.reported, plan.require)
+    reported = checked.reported
+    properties = derive([] if missing else reported, checked.went_through, plan.require, worthless)
+    deciding = as_required(reported, plan.require)
     if BY_VALUES not in checked.asked:  # a user's workload has chosen checks that omit linearizability
         deciding = [check for check in deciding if check.name != BY_VALUES]
         properties[Property.LINEARIZABILITY].decides = False
@@ -62,7 +63,7 @@ def sum_up(saved: SavedRun, checked: Checked, suspect: Run | None, seconds: floa
         exit_code,
         undecided,
         None if missing else first_explanation(deciding),
-        [CheckResult.from_json(check.to_json()) for check in checked.reported],  # without what subclasses add
+        [CheckResult.from_json(check.to_json()) for check in reported],  # without what subclasses add
         stats=checked.results["stats"].details,
         faults=checked.results["faults"].details,
         state=saved.state,

@@ -9,7 +9,6 @@ from typing import Final
 
 from gauntlet.harness.text.member_log_parser import GO_CRASHES, LOGGED_CRASHES, read_log
 
-_INFORMATION: Final = '"level":"info"'
 _VERSION: Final = re.compile(r'"etcd-version":"([^"]+)"')
 _CRASHED: Final = (*LOGGED_CRASHES, *GO_CRASHES)
 
@@ -79,7 +78,7 @@ class Lives:
         lives = [Life(has_served=True)]  # the log of a long run's epoch begins while its member runs
         is_verbose = False
         for line in read_log(self._folder / f"{member}.log"):
-            is_verbose = is_verbose or _INFORMATION in line.text
+            is_verbose = is_verbose or line.level == "info"
             if line.is_start:
                 version = _VERSION.search(line.text)
                 lives.append(Life(version=version[1] if version else ""))
