@@ -149,10 +149,10 @@ def test_the_application_is_a_property_only_if_something_was_checked_or_asked_fo
     assert derive([violated])[APPLICATION].state == "violated"
 
 
-def test_permissions_are_not_tested_by_root_alone():
+def test_permissions_are_tested_only_by_a_request_that_lacks_one():
     judged = {"denied": {"judged": 3}}
-    for calls_of_users, state in ((0, "not tested"), (1, "held")):
-        auth = passed("auth", guarantees=judged, calls_of_users=calls_of_users)
+    for calls_of_users, refused, state in ((0, 0, "not tested"), (9, 0, "not tested"), (9, 1, "held")):
+        auth = passed("auth", guarantees=judged, calls_of_users=calls_of_users, refused=refused)
         assert derive([auth], WentThrough())["administration"].state == state
 
 

@@ -61,3 +61,25 @@ def test_a_pipe_gets_each_message_once_and_progress_only_after_a_silence(monkeyp
     monkeypatch.setattr(status_line, "QUIET_SECONDS", 0.0)
     status.show("round 3")
     assert re.fullmatch(r"a message\n\d:\d\d  round 3\n", capsys.readouterr().err)
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize(
+    ("target", "said"),
+    [
+        ("etcd:./missing", "missing does not exist"),
+        ("etcd:./bin", "write etcd:./bin/etcd"),
+        ("etcd:./bin/etcd", "is not an executable file"),
+        ("./bin/etcd", "did you mean etcd:./bin/etcd?"),
+        ("etcd:3.6.17,etcd:3.7.4", "one --target for each"),
+    ],
+)
+def test_a_wrong_target_is_refused_before_another_is_measured(target, said, tmp_path, monkeypatch, capsys):
+    (tmp_path / "bin").mkdir()
+    (tmp_path / "bin" / "etcd").touch()
+    monkeypatch.chdir(tmp_path)
+    assert cli.call(["bench", "--target", "reference", "--target", target]) == 3
+    printed = capsys.readouterr()
+    [error] = printed.err.splitlines()
+    assert said in error
+    assert not printed.out

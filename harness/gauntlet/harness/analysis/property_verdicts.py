@@ -337,7 +337,8 @@ def _administration(checks: Mapping[str, CheckResult]) -> _Evidence:
         return _Evidence(False, why)
     of_auth = auth.details if auth else {}
     denials = of_auth.get("guarantees", {}).get("denied", {})
-    has_users = of_auth.get("calls_of_users") and denials.get("judged")
+    # A store that enforces no permission at all would serve the same, unless some request lacked one.
+    has_users = of_auth.get("refused") and denials.get("judged")
     has_changes = cluster is not None and cluster.details.get("member_changes")
     if not (has_users or has_changes):
         return _Evidence(False, "no permission checks, no change of members")

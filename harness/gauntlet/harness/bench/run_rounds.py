@@ -42,6 +42,7 @@ from gauntlet.harness.bench.unmeasured_requests import concurrently
 from gauntlet.harness.confinement.storage_quota_budget import affordable
 from gauntlet.harness.records.harness_versions import commit, versions
 from gauntlet.harness.settings.external_limits import MIB, in_mib
+from gauntlet.harness.targets.local.cluster import LocalCluster
 from gauntlet.harness.targets.local.etcd_proxies import LEASING
 from gauntlet.harness.text.redaction import redact_json
 from gauntlet.harness.text.target_names import for_people
@@ -102,9 +103,7 @@ class Comparison:
 
     async def run(self) -> Results:
         plan, begin, now = self._plan, machine(), asyncio.get_running_loop().time
-        for part in self._parts:
-            for target in plan.targets if part.beside else ():
-                provide_for(plan, target, part)  # which refuses an impossible activity before anything starts
+        await self._check_targets()
         planned = minutes(plan)
         may_add_rounds = len(plan.targets) > 1 or self._undecided is not undecided
         most = plan.budget(60 * planned) / 60 if may_add_rounds else 0.0
@@ -140,6 +139,15 @@ class Comparison:
                     await self._compare(part, number, generators)
             await self._add_rounds(began + plan.budget(now() - began), generators)
         return self.results()
+
+    async def _check_targets(self) -> None:
+        """Raises an error for a mistyped target, a missing program or an impossible activity, before any
+        target is measured.
+        """
+        for target in self._plan.targets:
+            clusters = [provide_for(self._plan, target, part, say=self._say) for part in self._parts]
+            if isinstance(clusters[0], LocalCluster):
+                await asyncio.to_thread(clusters[0].prepare)
 
     def results(self, *failures: str) -> Results:
         """Returns the benchmark's results so far, with `failures` added to the recorded ones."""

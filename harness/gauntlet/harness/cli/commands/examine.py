@@ -14,7 +14,7 @@ from gauntlet.harness.errors import printable
 from gauntlet.harness.settings.project import ENDPOINTS_VARIABLE
 
 _NOT_SEEN = "these are bugs of the release, and were not seen in this cluster: examine does not test for them"
-_WITHOUT_A_LINK = 'no issue of etcd is known; see "Findings" in the manual'
+_WITHOUT_A_LINK = 'no link to etcd\'s tracker; see "Findings" in the manual'
 
 
 @command()

@@ -44,7 +44,7 @@ LIGHT_RATE = (
 
 # What a runner must have, for each kind of target that Gauntlet does not bring with it.
 NEEDS: dict[Kind | None, str] = {
-    Kind.ETCD: "that etcd: a released version is installed for you; for a path, add a step that builds it",
+    Kind.ETCD: "that etcd: add a step that builds it",
     Kind.COMMAND: "that program: add a step that builds or installs it",
     Kind.DOCKER: "that image, and a Docker daemon on the runner itself (not a dind service)",
     Kind.ENDPOINTS: "a route to that cluster, and its credentials in etcdctl's variables",
@@ -105,7 +105,9 @@ def init(repository: Path, given: str | None, ci: str | None, source: str | None
         print(f"With {XDIST}, `pytest chaos -n 3` runs the tests side by side.")
     if ci == "gitlab" and JOBS[ci].encode() not in (repository / PIPELINE).read_bytes():
         print(f"Add `- local: {JOBS[ci]}` under `include:` in {PIPELINE}.")
-    if needs := SIMULATED_ETCD if spec.simulated_etcd else NEEDS.get(spec.kind):
+    if spec.kind is Kind.ETCD and spec.etcds == spec.releases:
+        print(f"The job installs {target} by itself.")
+    elif needs := SIMULATED_ETCD if spec.simulated_etcd else NEEDS.get(spec.kind):
         print(f"For {target}, the job needs {needs}.")
     elif spec.own_class:
         print(f"For {target}, the job needs {spec.own_class} and whatever that starts.")

@@ -100,9 +100,11 @@ class Build:
         if not root.exists():
             raise ToolError(f"{self.source} does not exist")
         if not (root / "server" / "go.mod").is_file():
+            advice = "Only a version or a checkout can be instrumented"
+            if (root / "etcd").is_file():
+                advice = f"To run the program in that folder, write etcd:{self.source.rstrip('/')}/etcd"
             raise ToolError(
-                f"{self.source} is not a checkout of etcd 3.5 or later: it has no server/go.mod."
-                " Only a version or a checkout can be instrumented"
+                f"{self.source} is not a checkout of etcd 3.5 or later: it has no server/go.mod. {advice}"
             )
         return root
 
