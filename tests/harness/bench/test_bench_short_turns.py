@@ -129,6 +129,7 @@ def test_a_baseline_says_how_it_was_measured(about, is_suspended):
 
 
 @pytest.mark.nightly
+@pytest.mark.alone  # beside other work, the node with the timer hardly serves in its short turns
 def test_a_baseline_is_compared_by_its_own_method(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     timer = tmp_path / "timer"
