@@ -98,6 +98,7 @@ def test_a_failed_test_shows_its_whole_proof_in_the_log_and_in_junit(pytester, m
     result = pytester.runpytest_inprocess(*plain, "-q", "-rN", "--gauntlet-out=runs", "--junitxml=junit.xml")
     printed = result.stdout.str().partition("= FAILURES =")[2].partition("\n")[2].partition("1 failed in")[0]
     printed = re.sub(r"\d{8}T\d{6}Z", "20270104T120000Z", printed)
+    printed = re.sub(r"-+ generated xml file: .*\n", "", printed)  # older releases of pytest say so under -q
     assert printed == (OUTPUTS / "pytest.txt").read_text()
     proof = printed[printed.index("the operations:") : printed.index("faults then")]
     assert proof in unescape((pytester.path / "junit.xml").read_text())
