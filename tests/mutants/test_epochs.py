@@ -4,6 +4,7 @@ import asyncio
 import itertools
 
 import pytest
+from gauntlet.checkers.by_values import UNDECIDED
 from gauntlet.checkers.registry import judge
 from gauntlet.harness.analysis.load_run_directory import read_run
 from gauntlet.harness.analysis.planned_checks import planned_checks
@@ -33,7 +34,8 @@ def fields(result):
     return {
         "results": set(results),
         "stats": {name: type(value) for name, value in results["stats"].items()},
-        "checks": {each["name"]: set(each["details"]) for each in results["checks"]},
+        # The search by values has this field only if it gives up, which depends on the history.
+        "checks": {each["name"]: set(each["details"]) - {UNDECIDED} for each in results["checks"]},
         "guarantees": {
             each["name"]: set(each["details"].get("guarantees", ())) for each in results["checks"]
         },
