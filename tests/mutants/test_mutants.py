@@ -140,7 +140,7 @@ REASONS = {
     "learner_promoted_unready": "promoted a learner that never started",
     "event_lost": "watch: [^;]*; broken: |observer missed a value",  # an observer has a watch of one key
     "event_sent_twice": "watch: [^;]*; broken: |observation went back",
-    "lease_ends_early": "lease ended early|two holders at once|holder lost its key",
+    "lease_ends_early": "lease ended early|TTL too short|two holders at once|holder lost its key",
     "lease_never_ends": "lease outlived its TTL",
     "lease_leaves_keys": "key outlived its lease",
 }
