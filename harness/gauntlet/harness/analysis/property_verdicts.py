@@ -338,13 +338,13 @@ def _administration(checks: Mapping[str, CheckResult]) -> _Evidence:
     of_auth = auth.details if auth else {}
     denials = of_auth.get("guarantees", {}).get("denied", {})
     # A store that enforces no permission at all would serve the same, unless some request lacked one.
-    has_users = of_auth.get("refused") and denials.get("judged")
+    has_denials = of_auth.get("refused") and denials.get("judged")
     has_changes = cluster is not None and cluster.details.get("member_changes")
-    if not (has_users or has_changes):
+    if not (has_denials or has_changes):
         return _Evidence(False, "no permission checks, no change of members")
     return _in_parts(
         {
-            "permissions": "" if has_users else "no permission was enforced",
+            "permissions": "" if has_denials else "no permission was enforced",
             "membership": "" if has_changes else "no member was added or removed",
         }
     )
