@@ -9,7 +9,8 @@ from typing import Any, NamedTuple
 from gauntlet.checkers.application.check import HOLDERS
 from gauntlet.checkers.environment.outages import outage_words
 from gauntlet.checkers.registry import UnknownCheck
-from gauntlet.checkers.verdict import EXIT_CODES, CheckResult
+from gauntlet.checkers.service.stats import LACKS_ONLY_CALLS
+from gauntlet.checkers.verdict import EXIT_CODES, UNKNOWN_CAUSE, CheckResult
 from gauntlet.harness.analysis.caveats import reservations
 from gauntlet.harness.analysis.disruption_counts import in_total
 from gauntlet.harness.analysis.epoch_totals import added_up
@@ -289,5 +290,7 @@ def _check(results: Sequence[tuple[int, CheckResult]], settled: bool) -> CheckRe
     if verdict is not Verdict.VALID:
         own = {name: check.details[name] for name in ("findings", "certificate") if name in check.details}
         return replace(check, summary=f"epoch {number}: {check.summary}", details=details | own)
+    for name in (UNKNOWN_CAUSE, LACKS_ONLY_CALLS):  # of an epoch that does not count
+        details.pop(name, None)
     summary = check.summary if len(results) == 1 else f"in {counted(len(counting), 'epoch')}"
     return CheckResult(check.name, verdict, summary, details)
