@@ -293,6 +293,11 @@ class TargetSpec:
         word, rest = re.split("[:@]", self.members)[0], self.argument
         if self.proxy and self.simulated:
             return f"{self.text}: simulated members have no address that a proxy could dial"
+        if repeated := next((program for program in self.programs if program.startswith("etcd:")), ""):
+            return (
+                f"{repeated} repeats `etcd:`: write that only once for a cluster of several programs,"
+                " or give `gauntlet bench` one --target for each that it is to compare"
+            )
         if self.kind is not None or self.own_class:
             return None
         if self.proxy and word in ("", "proxy"):

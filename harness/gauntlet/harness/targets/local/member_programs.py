@@ -270,11 +270,6 @@ def releases_used(spec: TargetSpec) -> list[str]:
 def program(word: str, mutant: str = "") -> Program:
     if word == REFERENCE:
         return Reference(mutant)
-    if word.startswith("etcd:"):
-        raise TargetSpecError(
-            f"{word} follows a comma: write `etcd:` only once for a cluster of several programs,"
-            " or give `gauntlet bench` one --target for each that it is to compare"
-        )
     if "/" in word:
         return Instrumented(Build(word)) if is_checkout(word) else Etcd(word)
     try:
