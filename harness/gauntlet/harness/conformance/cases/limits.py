@@ -9,7 +9,7 @@ from gauntlet.api.errors import Code, RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.conformance.case import case
 from gauntlet.harness.conformance.case_client import ALL, Talk
-from gauntlet.harness.conformance.expect import expect, expect_that
+from gauntlet.harness.conformance.expect import Mismatch, expect, expect_that
 
 LARGEST = 1_572_864  # --max-request-bytes: of the request as it goes into the log
 
@@ -116,8 +116,10 @@ async def a_range_of_all_keys_with_a_tiny_limit(t: Talk) -> None:
 
 @case("limits")
 async def a_call_past_its_deadline_ends(t: Talk) -> None:
-    """A compaction at a future revision, sent with a deadline, gets no error but "future revision"."""
+    """A compaction at a future revision, sent with a deadline, is refused as it is without one."""
     try:
         await t.call(pb.CompactionRequest(revision=2**62), timeout=5)
     except RpcError as error:
         expect("error", error, errors.FUTURE_REV)
+    else:
+        raise Mismatch("compaction", "no success", "one")
