@@ -87,9 +87,21 @@ def test_a_member_that_does_not_serve_gets_no_longer_run():
     assert options_in(advice) == ["--serve-timeout 120"]
 
 
-def test_a_member_that_died_of_a_known_bug_gets_another_seed():
-    [advice] = advice_for(unknown("members"), Members(died=[Incident("m2 died with exit code 2")]))
-    assert advice.startswith("another seed")
+@pytest.mark.parametrize(
+    ("bug", "versions", "fix"),
+    [
+        ("users read during a snapshot", ("3.7.4",), None),
+        ("update of a removed member", ("3.5.16",), "3.5.31"),
+        ("update of a removed member", ("3.5.16", "3.6.0"), "3.6.1"),
+        ("update of a removed member", ("3.5.16", "3.6.17"), "3.5.31"),
+    ],
+)
+def test_after_a_crash_from_a_known_bug_a_release_is_advised_only_if_it_has_the_fix(bug, versions, fix):
+    logs = CheckResult("logs", Verdict.VALID, "", {"known_bugs": {bug: {"times": 1, "first": {}}}})
+    cluster = Cluster(Members(died=[Incident("m2 died with exit code 2")]), [], {}, False, {"logs": logs})
+    advice = why_undecided([unknown("members")], Plan(), Facts(etcd_versions=versions), cluster).advice
+    assert advice[0] == "another seed"
+    assert advice[1:] == ([f"etcd {fix}, which has fixed {bug}"] if fix else [])
 
 
 @pytest.mark.parametrize(

@@ -23,11 +23,13 @@ from gauntlet.harness.analysis.cluster_facts_for_checks import Cluster
 from gauntlet.harness.analysis.verdict import untested
 from gauntlet.harness.errors import counted
 from gauntlet.harness.faults.command import Command
+from gauntlet.harness.known_bugs.matching import affecting
 from gauntlet.harness.plan import NO_WORKLOAD, Plan
 from gauntlet.harness.records.external_cluster_status import SLOW_DISK_REMEDY
 from gauntlet.harness.records.schema import ANY_CALL, Members, Results, Undecided
 from gauntlet.harness.settings.external_limits import DISPOSABLE, MIB
 from gauntlet.harness.settings.options import Options
+from gauntlet.harness.settings.target_spec import release_order
 from gauntlet.harness.targets.deadlines import FOR_EACH_MEMBER, RECOVERY_SECONDS
 from gauntlet.harness.targets.external.examination.examine_cluster import NO_SPACE_REMEDY
 from gauntlet.workloads.registry import BUILT_IN, MIXED, find
@@ -167,7 +169,7 @@ def _of_the_guard(guard: CheckResult, run: Circumstances) -> Undecided:
 def _of_the_members(check: CheckResult, run: Circumstances, cluster: Cluster) -> Undecided:
     members, member = run.members, run.members.unserved_member
     if members.died:  # of a known bug, since any other crash is a violation
-        return Undecided(check.summary, ["another seed, or a release of etcd that has fixed this bug"])
+        return Undecided(check.summary, _after_a_known_crash(run, cluster))
     if run.plan.shell and any(fault.name == "kill" and member in fault.targets for fault in cluster.faults):
         reason = (
             f"{check.summary}: `kill` leaves its start to a supervisor, so wait for that, or start it by hand"
@@ -187,6 +189,20 @@ def _of_the_members(check: CheckResult, run: Circumstances, cluster: Cluster) ->
         waited = max(run.plan.serve_timeout, RECOVERY_SECONDS, FOR_EACH_MEMBER * run.plan.nodes)
         advice.append(f"a longer wait, if it is only slow: --serve-timeout {_round(4 * waited)}")
     return Undecided(check.summary, advice)
+
+
+def _after_a_known_crash(run: Circumstances, cluster: Cluster) -> list[str]:
+    """Returns the advice for a run in which a known bug crashed a member. It names a release of etcd only if
+    one has fixed that bug.
+    """
+    advice = ["another seed"]
+    logs = cluster.checked.get("logs")
+    for bug in affecting(run.facts.etcd_versions):
+        if logs and bug.reference in logs.known_bugs:
+            fixes = filter(None, map(bug.fixed_in, run.facts.etcd_versions))
+            if fix := max(fixes, key=release_order, default=None):
+                advice.append(f"etcd {fix}, which has fixed {bug.reference}")
+    return advice
 
 
 def _sees_too_few_voters(members: Members) -> bool:
