@@ -3,7 +3,7 @@
     python scripts/false_alarms.py --real 100 --simulated 1000 --out false-alarms
 
 Each sample is drawn from the seed: a test that `gauntlet init` writes, a test of a suite, an example
-scenario, a default run, one run of a hunt, or a drawn sequence, on the node or on etcd. A default run has
+scenario, a default run, a hunt of one second, or a drawn sequence, on the node or on etcd. A default run has
 one, three or five members, and one in three has authentication. A real sample runs beside a busy process,
 and in three of four a member, Gauntlet or both are stopped now and then. Four of five simulated default runs
 and suites have a light rate.
@@ -112,7 +112,7 @@ def prepare(sample: Sample, folder: Path, scenarios: dict[str, str]) -> list[str
         if sample.is_light:
             command.append(f"--rate={LIGHT_RATE}")
         return [*command, "--seed"]
-    if sample.source == "hunt":  # which finishes the one run that it has begun
+    if sample.source == "hunt":  # which finishes each run that it has begun
         return [
             *gauntlet,
             "hunt",

@@ -108,7 +108,7 @@ def test_a_vacant_learner_and_pings_take_few_steps(tmp_path, monkeypatch):
     moments = [protocol.STEP.unpack_from(data)[0] / 1e9 for data in steps]
     waits = [moments[at] - moments[at - 1] for at, data in enumerate(steps) if _MEASURED in data]
     assert waits, "grpc-go has another ping now"
-    assert max(waits) > 0.05, "the response to a ping waits for a timer"
+    assert max(waits) > 0.02, "the response to a ping waits for a timer, which is longer than a round trip"
     assert "dropped internal Raft message" not in (tmp_path / "m1.log").read_text()
 
 

@@ -11,10 +11,9 @@ Rules:
    toxics do: `latency`, whose removal releases the data that it still holds back; `bandwidth`; `timeout`,
    which drops everything from some point on, and whose removal ends the connection; `slicer`, which gives
    readers a few bytes at a time.
-5. A dial of an address without a machine is refused. Once a process has dialed it often, the first three
-   refusals of each second come at its end. That slows the two loops in which etcd dials the streams of a
-   learner that was never started, which could take half of a run's steps. etcd has four connections for
-   single messages to it. If all waited, it would log dropped messages, which is the sign of a known bug.
+5. A dial of an address without a machine is refused after one round trip, however often it is repeated. Such
+   an address can be among the leader's peer URLs, and a follower then dials it for each request that it
+   forwards, so a late refusal would delay clients.
 """
 
 from __future__ import annotations
@@ -24,7 +23,7 @@ import errno
 import math
 import os
 import socket
-from collections import Counter, deque
+from collections import deque
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from random import Random
@@ -42,8 +41,6 @@ Factory = Callable[[], asyncio.Protocol]
 BUFFER = 200_000  # bytes that two sockets hold between a writer and a reader
 LARGEST_READ = 256 << 10
 DIAL_AGAIN = SECOND
-PROMPT_REFUSALS = 20  # for one process, of one address
-LATE_REFUSALS = 3  # after those, in each second
 TURN = SECOND // 1000  # between two connections that a process reads in turn
 _EOF, _RESET = "eof", "reset"
 
@@ -96,8 +93,6 @@ class Machine:
         self.powered = True
         self.bound: set[Address] = set()
         self.connections: dict[Transport, None] = {}  # the ends that are open here
-        self.vacant_dials: Counter[Address] = Counter()  # by its process, of addresses without a machine
-        self.late_refusals: Counter[tuple[Address, int]] = Counter()  # of those, by the second
         self.sends_left: float = math.inf
         self.on_silence: Callable[[], None] = lambda: None  # in place of each send that is one too many
 
@@ -111,8 +106,6 @@ class Machine:
         The peers are notified only if the machine still has power.
         """
         self.sends_left = math.inf
-        self.vacant_dials.clear()
-        self.late_refusals.clear()
         for address in list(self.bound):
             self.network.listeners.pop(address, None)
         self.bound.clear()
@@ -320,8 +313,6 @@ class Network:
         if listener is None or (link is not None and not link.enabled):
             if link is not None and link.dialer == machine.name:
                 link.refused += 1
-            if not self.knows(address[0]):
-                await self._delay_refusal(machine, address)
             raise ConnectionRefusedError(errno.ECONNREFUSED, f"Connect call failed {asked}")
         self._ports += 1
         ours = (machine.host, self._ports)
@@ -329,14 +320,6 @@ class Network:
             self._pair(loop, listener, ours, address, None, asyncio.Protocol())
         protocol = factory()
         return self._pair(loop, listener, ours, address, link, protocol), protocol
-
-    async def _delay_refusal(self, machine: Machine, vacant: Address) -> None:
-        machine.vacant_dials[vacant] += 1
-        second, passed = divmod(self.world.now, SECOND)
-        is_repeated = machine.vacant_dials[vacant] > PROMPT_REFUSALS
-        if is_repeated and machine.late_refusals[vacant, second] < LATE_REFUSALS:
-            machine.late_refusals[vacant, second] += 1
-            await asyncio.sleep((SECOND - passed) / SECOND)
 
     def _answers(self, host: str) -> bool:
         machine = self.machines.get(host)

@@ -14,9 +14,10 @@ from typing import Final, cast
 
 from gauntlet.api.wire.frames import ping
 from gauntlet.simulation.loop import Loop
-from gauntlet.simulation.net import PROMPT_REFUSALS, Listener, Machine, Transport
+from gauntlet.simulation.net import Listener, Machine, Transport
 
 Send = Callable[[bytes, int, int, bytes], None]  # a frame, to etcd
+PROMPT_REFUSALS: Final = 20  # in a row, of one address
 _MEASURED: Final = ping(bytes((2, 4, 16, 16, 9, 14, 7, 7)), ack=True)  # `bdpPing` of grpc-go
 
 
