@@ -24,7 +24,7 @@ from pathlib import Path
 import from_files
 import theirs
 import tracks
-from common import child, peak, resident, shown
+from common import child, peak, reset_peak, resident, shown
 from gauntlet.harness.report.log_scale_chart import Panel, draw
 from porcupine import Budget, KernelError, check
 from porcupine.kernel import choose
@@ -49,6 +49,7 @@ def one_size(who: str, size: int, program: str) -> dict[str, float]:
     if who == "native":
         choose("native").columns(history)
     gc.collect()
+    reset_peak()
     before = resident()
     started = time.perf_counter()
     result = check(

@@ -17,6 +17,13 @@ def peak() -> int:
     return resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * 1024
 
 
+def reset_peak() -> None:
+    """Makes `peak` forget what the process has used so far, such as for imports. Only Linux can."""
+    control = Path("/proc/self/clear_refs")
+    if control.exists():
+        control.write_text("5")
+
+
 def resident() -> int:
     """Bytes in memory now; where nobody tells, the most there ever were."""
     statm = Path("/proc/self/statm")
