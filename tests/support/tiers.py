@@ -142,6 +142,25 @@ def pytest_collection_modifyitems(config, items):
     items[:] = selected
 
 
+def _starts_no_process(item):
+    return item.stash[_TIER] == "unit" and not item.get_closest_marker("smoke")
+
+
+def _skip_sync(descriptor):
+    os.fstat(descriptor)  # raises for a closed file, as a sync does
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_protocol(item):
+    """Unit tests do not sync files to the machine's disk. None of them can observe that, and it is slow."""
+    with pytest.MonkeyPatch.context() as patch:
+        if _starts_no_process(item):
+            for name in ("fsync", "fdatasync"):
+                if hasattr(os, name):
+                    patch.setattr(os, name, _skip_sync)
+        return (yield)
+
+
 @pytest.hookimpl(tryfirst=True)
 def pytest_runtest_setup(item):
     for name in _needs(item):
@@ -176,8 +195,7 @@ def pytest_make_collect_report():
 def pytest_runtest_makereport(item, call):
     _refuse_skip(report := (yield))
     report.retries, _retries[:] = list(_retries), []  # pytest-xdist sends a report's attributes along
-    unit = item.stash[_TIER] == "unit" and not item.get_closest_marker("smoke")
-    if call.when == "call" and report.passed and unit and _started:
+    if call.when == "call" and report.passed and _started and _starts_no_process(item):
         report.outcome = "failed"
         report.longrepr = f"a unit test has started a process: mark it `integration`\n{_started[0]}"
     return report

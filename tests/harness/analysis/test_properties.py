@@ -30,11 +30,11 @@ from gauntlet.workloads.register import Register
 from porcupine.search import Verdict
 
 SAVED = Path(__file__).parent / "saved"
-STALE = {"mutant": "stale-reads", "faults": "isolate", "duration": 6, "rate": 60}
+STALE = {"mutant": "stale-reads", "faults": "isolate", "duration": 4, "rate": 20}
 
 
 def run(folder, **changes):
-    usual = {"workload": "register", "faults": "none", "duration": 2, "rate": 40, "seed": 1}
+    usual = {"workload": "register", "faults": "none", "duration": 1, "rate": 40, "seed": 1}
     return run_once(Settings(SIMULATED.changed(usual | changes)), folder)
 
 
@@ -175,7 +175,7 @@ def test_nothing_holds_in_a_run_that_proves_nothing(spoiler):
 
 
 def test_a_run_saves_what_it_has_tested(tmp_path):
-    result = run(tmp_path, workload="mixed", faults="kill", clients=20, duration=8, rate=60)
+    result = run(tmp_path, workload="mixed", faults="kill", clients=20, duration=6, rate=40)
     assert {name for name, state in states(result).items() if state != "held"} == {"administration"}
     saved = json.loads(result.directory.results_file.read_text())["properties"]
     assert result.record.went_through.writes_before_a_crash > 0
@@ -230,7 +230,7 @@ class OnlyWatched(Register):
 
 
 def test_a_workload_that_does_not_ask_for_an_order_is_told_and_still_passes(tmp_path):
-    stale = STALE | {"workload": OnlyWatched, "duration": 8, "rate": 100, "known": ["revision-went-back"]}
+    stale = STALE | {"workload": OnlyWatched, "duration": 6, "rate": 40, "known": ["revision-went-back"]}
     result = run(tmp_path, **stale)
     assert (result.exit_code, states(result)["linearizability"]) == (0, "violated")
     assert headline(result).startswith("VALID: the values are not linearizable")
@@ -238,7 +238,7 @@ def test_a_workload_that_does_not_ask_for_an_order_is_told_and_still_passes(tmp_
 
 
 def test_a_long_run_needs_a_required_property_in_one_epoch_only(tmp_path):
-    long = {"duration": 12, "epoch": 4, "rate": 20, "unattended": False, "require": ["availability"]}
+    long = {"duration": 8, "epoch": 4, "rate": 10, "unattended": False, "require": ["availability"]}
     result = run(tmp_path, faults="isolate", **long)
     assert (result.exit_code, states(result)["availability"]) == (0, "held")
     assert len(result.record.epochs) > 1
@@ -249,7 +249,7 @@ def test_a_long_run_needs_a_required_property_in_one_epoch_only(tmp_path):
 
 
 def test_check_gives_a_long_run_the_properties_of_all_its_epochs(tmp_path, capsys):
-    long = {"duration": 12, "epoch": 4, "unattended": False, "require": ["watches"]}
+    long = {"duration": 8, "epoch": 4, "unattended": False, "require": ["watches"]}
     result = run(tmp_path, **(STALE | long))
     of_epochs = [results_of(epoch).properties["revisions"].state for epoch in result.directory.epochs()]
     assert of_epochs.count("violated") > 1

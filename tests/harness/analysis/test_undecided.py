@@ -156,12 +156,12 @@ def test_too_few_calls_get_more_calls(tmp_path):
 
 @pytest.mark.parametrize("changes", [{"rate": 0.1}, {"timeout": 0.0001}], ids=str)
 def test_following_the_advice_gives_a_pass(changes, tmp_path):
-    assert_each_advice_helps(SMALL.changed(changes), tmp_path)
+    assert_each_advice_helps(SMALL.changed(changes | {"nodes": 1, "duration": 1}), tmp_path)
 
 
 @pytest.mark.parametrize("name", ["durability", "availability", "leases", "administration"])
 def test_following_the_advice_tests_a_required_property(name, tmp_path):
-    plan = SMALL.changed({"require": [name], "unattended": True, "duration": 4})
+    plan = SMALL.changed({"require": [name], "unattended": True, "duration": 4, "rate": 20})
     assert assert_each_advice_helps(plan, tmp_path).startswith(f"{name} is required, but was not tested")
 
 

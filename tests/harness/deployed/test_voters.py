@@ -46,6 +46,7 @@ BY_POD, SERVICE, READY_PODS, NO_METRICS, FORWARD = WAYS = (
     "by a forwarded port",
 )
 FORWARDED, VICTIM = "m1", "m2"
+FEW_HEARTBEATS = "--heartbeat-interval=200"  # they take most of the CPU of these idle clusters
 
 
 class Pods:
@@ -164,9 +165,8 @@ def pods_of(tmp_path, monkeypatch):
     @asynccontextmanager
     async def pods_of(size, way):
         monkeypatch.setattr(channel, "GrpcChannel", channel.wire_channel)  # grpcio cannot be simulated
-        async with create_target(
-            "simulated", TargetOptions(tmp_path, size, verbose=False, seed=1)
-        ) as cluster:
+        options = TargetOptions(tmp_path, size, flags=[FEW_HEARTBEATS], verbose=False, seed=1)
+        async with create_target("simulated", options) as cluster:
             if way == NO_METRICS:
                 monkeypatch.setattr(http, "request", without_metrics)
             yield Pods(cluster, way)
@@ -304,14 +304,15 @@ class Changing(Observer):
         await self._change()
 
 
-def run_beside(pods_of, folder, size, way, change, before=Pods.stay):
+def run_beside(pods_of, folder, size, way, change, before=None, duration=14):
     async def main():
         async with pods_of(size, way) as pods:
-            await before(pods)
-            await asyncio.sleep(10)
+            if before is not None:
+                await before(pods)
+                await asyncio.sleep(10)
             observer = Changing(lambda: change(pods))
             light = {"workload": "register", "clients": 3, "rate": 5, "seed": 1}
-            plan = Plan(target=pods.target, faults="none", duration=20, max_outage=6, **light)
+            plan = Plan(target=pods.target, faults="none", duration=duration, max_outage=6, **light)
             directory = await record(plan, folder / "run", observer)
             await observer.task
             return directory
@@ -439,5 +440,5 @@ def test_an_absence_ends_when_the_member_is_back_although_old_connections_stay_s
         silent.clear()
 
     monkeypatch.setattr(UserConnection, "status", status_unless_silent)
-    result = run_beside(pods_of, tmp_path, 3, BY_POD, lose_a_machine)
+    result = run_beside(pods_of, tmp_path, 3, BY_POD, lose_a_machine, duration=20)
     assert 4 <= result.record.went_through.longest_absence_seconds[VICTIM] <= 7

@@ -54,9 +54,10 @@ class Abilities:
         for size in SIZES:
             with suppress(TargetSpecError):  # such as three programs for five members
                 clusters = [provide(Options(target, nodes=size, failpoints=failpoints)) for target in targets]
+                offers = [(cluster, cluster.capabilities) for cluster in clusters]  # which search the PATH
                 faults[size] = []
                 for name, kind in known_faults().items():
-                    if why := _first(_why_no_fault(kind, cluster, is_compared) for cluster in clusters):
+                    if why := _first(_why_no_fault(kind, *offer, is_compared) for offer in offers):
                         excluded[name] = why
                     else:
                         faults[size].append(name)
@@ -99,10 +100,10 @@ def _first(reasons: Iterable[str]) -> str:
     return next(filter(None, reasons), "")
 
 
-def _why_no_fault(kind: type[Fault], cluster: Target, is_compared: bool) -> str:
+def _why_no_fault(kind: type[Fault], cluster: Target, capabilities: frozenset[str], is_compared: bool) -> str:
     if kind.needs == FAILPOINTS and not cluster.options.failpoints:
         return f"{kind.name()} needs a checkout of etcd: sequences draw failpoints on its processes alone"
-    if refusal := kind.refusal(cluster.capabilities, cluster.member_names):
+    if refusal := kind.refusal(capabilities, cluster.member_names):
         return refusal
     if not is_built_in(kind):
         return "an installed fault runs only where it is named"
