@@ -1,7 +1,7 @@
 # Gauntlet with pytest and kubectl, for a pod. See docs/test/kubernetes.md.
 
-# Any image with Python 3.11 or later, its module venv, sh and tar.
-ARG BASE=docker.io/library/python:3.13-slim
+# Any image with Python 3.15 or later, its module venv, sh and tar.
+ARG BASE=docker.io/library/python:3.15-slim
 # Choose a release within one minor version of your Kubernetes.
 ARG KUBECTL=registry.k8s.io/kubectl:v1.34.3
 

@@ -1,7 +1,7 @@
 """Builds both distributions into dist/ and tries them as a user would. It publishes nothing.
 
-    tox -e release                       on every Python that pyproject.toml's classifiers name
-    tox -e release -- 3.13 /my/python    on these versions or interpreters
+    tox -e release                       on the Python that runs tox
+    tox -e release -- 3.16 /my/python    on these versions or interpreters
 
 Each wheel is built from its sdist, so a file that either lacks shows. It is installed with pip into a fresh
 environment and used outside the clone.
@@ -11,7 +11,6 @@ from __future__ import annotations
 
 import argparse
 import os
-import re
 import shlex
 import shutil
 import subprocess
@@ -67,9 +66,8 @@ def try_wheel(wheel: Path, python: str, commands: list[str]) -> None:
 
 
 def main() -> None:
-    supported = re.findall(r"Python :: (3\.\d+)", (TOP / "pyproject.toml").read_text(encoding="utf-8"))
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
-    parser.add_argument("pythons", metavar="PYTHON", nargs="*", default=supported)
+    parser.add_argument("pythons", metavar="PYTHON", nargs="*", default=[sys.executable])
     pythons = parser.parse_args().pythons
     for name, (source, commands) in DISTRIBUTIONS.items():
         for earlier in DIST.glob(f"{name}-*"):
@@ -79,7 +77,7 @@ def main() -> None:
         (wheel,) = DIST.glob(f"{name}-*.whl")
         for python in pythons:
             try_wheel(wheel, python, commands)
-    print(f"ready in {DIST}, tried on Python {', '.join(pythons)}")
+    print(f"ready in {DIST}, tried on {', '.join(pythons)}")
 
 
 if __name__ == "__main__":

@@ -39,7 +39,7 @@ def build(folder: Path) -> Path:
     for source in Path(__file__).parent.glob("*.go"):
         shutil.copy(source, folder)
     (folder / "go.mod").write_text(
-        f"module timing\n\ngo 1.21\n\nrequire {MODULE} {VERSION}\n", encoding="utf-8"
+        f"module timing\n\ngo 1.27\n\nrequire {MODULE} {VERSION}\n", encoding="utf-8"
     )
     _go("mod", "tidy", cwd=folder)
     _go("build", "-o", "timing", ".", cwd=folder)

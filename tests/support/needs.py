@@ -80,7 +80,7 @@ PROGRAMS: dict[str, tuple[Callable[[], object], str]] = {
     **{name: _debian("openssh-client", name) for name in ("ssh", "ssh-keygen")},
     **{name: _debian("runit", name) for name in ("runsv", "sv")},
     "mvn": _debian("maven", "mvn"),
-    "go": (partial(_on_path, "go"), "install Go 1.26 or later"),
+    "go": (partial(_on_path, "go"), "install Go 1.27 or later"),
     "pwsh": (partial(_on_path, "pwsh"), "install PowerShell"),
     "actionlint": (
         partial(_on_path, "actionlint"),

@@ -12,11 +12,11 @@ runs:
   steps:
     - uses: actions/setup-python@v6
       with:
-        python-version: "3.11"
+        python-version-file: .python-version
     - uses: actions/setup-go@v6
       id: go
       with:
-        go-version: ${{ inputs.go || '1.26' }}
+        go-version: ${{ inputs.go || '1.27' }}
         cache: false # its key is one go.sum, and etcd and Toxiproxy are not in any of ours
     - uses: actions/cache@v5
       with:

@@ -12,8 +12,8 @@ settings/pytest_layers.py has the settings and their order, and plugin/strictnes
 fails although its own code has passed.
 
 pytest loads this file in every session of everybody who has Gauntlet installed, so next to nothing is
-imported before there is a mark or a fixture is used. It also keeps to what pytest 6.2 has: no stash, and
-hook wrappers of the old style.
+imported before there is a mark or a fixture is used. It also keeps to what pytest 7.4 has, such as hook
+wrappers of the old style.
 """
 
 from __future__ import annotations
@@ -286,10 +286,7 @@ def _tidy(request: pytest.FixtureRequest, settings: dict[str, Any], members: Pat
 
     if settings.get("keep_data"):
         return
-    try:
-        policy = request.config.getini("tmp_path_retention_policy")
-    except ValueError:  # before 7.3, pytest keeps them all
-        return
+    policy = request.config.getini("tmp_path_retention_policy")
     if policy == "none" or (policy == "failed" and vars(request.node).get(_PASSED, True)):
         remove_data(members)
 

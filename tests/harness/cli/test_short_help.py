@@ -9,7 +9,7 @@ import pytest
 import yaml
 from gauntlet.harness import cli
 from gauntlet.harness.cli.short_help import FIRST_DAY
-from gauntlet.harness.targets.instrumented_etcd.go_stdlib_overlay import SUPPORTED
+from gauntlet.harness.targets.instrumented_etcd.go_stdlib_overlay import TESTED_GO
 from gauntlet.harness.testing import HarnessError, Settings, run_once
 
 
@@ -116,7 +116,7 @@ def test_the_github_job_names_a_tested_go_and_caches_by_gauntlets_version(tmp_pa
     assert cli.call(["init", "--install-from", "x", "--target", "simulated:etcd:3.7.4"]) == 0
     steps = yaml.safe_load((tmp_path / ".github/workflows/gauntlet.yml").read_text())["jobs"]["gauntlet"]
     inputs = {step.get("uses", "").partition("@")[0]: step.get("with") for step in steps["steps"]}
-    assert inputs["actions/setup-go"]["go-version"] == SUPPORTED[-1]
+    assert inputs["actions/setup-go"]["go-version"] == TESTED_GO
     assert "'chaos/requirements.txt', 'chaos/*.whl'" in inputs["actions/cache"]["key"]
 
 

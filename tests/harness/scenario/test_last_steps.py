@@ -78,9 +78,6 @@ def test_each_failure_has_its_steps_and_each_test_one_outcome(tmp_path):
 
 @pytest.mark.parametrize("ending", ["c\nc\n", "q\n"])
 def test_the_debugger_opens_while_the_faults_are_in_force(tmp_path, ending):
-    # The plugin must do without these names, which pytest 6.2 lacks.
-    removal = "for name in 'CallInfo', 'ExceptionInfo', 'TestReport': vars(pytest).pop(name, None)"
-    (tmp_path / "conftest.py").write_text(f"import pytest\n{removal}\n")
     question = "p cluster.client().get('k'), gauntlet_cluster.target.members[crash.members[0]].running\n"
     printed = run(tmp_path, "--pdb", "-k", "assert", typed=question + ending)
     assert "('<1>', False)" in printed

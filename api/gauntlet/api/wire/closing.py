@@ -14,8 +14,7 @@ class Closable(Protocol):
 def close_once(transport: BaseTransport) -> None:
     """Closes `transport` unless it is already closing.
 
-    A second `close` detaches asyncio's TLS transport from its connection. `abort` then does nothing or, in
-    Python 3.11.2 (Debian 12), raises AttributeError.
+    A second `close` detaches asyncio's TLS transport from its connection. `abort` then does nothing.
     """
     if not transport.is_closing():
         transport.close()

@@ -8,9 +8,6 @@ from collections.abc import Sequence
 from typing import Final
 
 import pytest
-from _pytest._code import ExceptionInfo  # pytest exports these three only since 7.0
-from _pytest.reports import TestReport
-from _pytest.runner import CallInfo
 from gauntlet.harness.records.pytest_attempts import Step
 from gauntlet.harness.records.rundir import TEST_FAILURE, RunDirectory, RunDirectoryError
 from gauntlet.harness.records.schema import members_of
@@ -65,8 +62,8 @@ def debug(item: pytest.Item, error: BaseException) -> None:
     """
     if not item.config.getoption("usepdb", False) or isinstance(error, _NO_FAILURES):
         return
-    call = CallInfo.from_call(lambda: None, "call")
+    call = pytest.CallInfo.from_call(lambda: None, "call")
     assert error.__traceback__ is not None
-    call.excinfo = ExceptionInfo.from_exc_info((type(error), error, error.__traceback__))
-    report = TestReport.from_item_and_call(item, call)
+    call.excinfo = pytest.ExceptionInfo.from_exc_info((type(error), error, error.__traceback__))
+    report = pytest.TestReport.from_item_and_call(item, call)
     item.ihook.pytest_exception_interact(node=item, call=call, report=report)

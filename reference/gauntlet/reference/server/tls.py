@@ -63,7 +63,6 @@ SUITES = {
 }
 
 
-_DER = 2  # ENCODING_DER of Python's _ssl
 
 
 class _Checked(ssl.SSLObject):
@@ -154,15 +153,8 @@ class FileContext(ssl.SSLContext):
         from gauntlet.reference.server.certificates import check_client, check_revoked
 
         if self._crl_file:
-            check_revoked(_shown_by(connection), self._crl_file)
+            check_revoked(connection.get_unverified_chain(), self._crl_file)
         check_client(raw, self._allowed_names, self._allowed_hosts)
-
-
-def _shown_by(connection: Any) -> list[bytes]:
-    """Every certificate (DER) that the peer sent, its own first."""
-    if hasattr(connection, "get_unverified_chain"):  # Python 3.13
-        return [bytes(shown) for shown in connection.get_unverified_chain()]
-    return [shown.public_bytes(_DER) for shown in connection._sslobj.get_unverified_chain()]
 
 
 def server_context(files: TlsFiles, settings: TlsSettings) -> FileContext:

@@ -22,8 +22,8 @@ from gauntlet.harness.tools.cache import ToolError
 @pytest.mark.parametrize(
     ("command", "words"),
     [
-        ("simulate --target simulated:etcd:3.7.4", "needs Go 1.25, 1.26 or 1.27, not go1.19.8"),
-        ("hunt --target simulated:etcd:3.7.4", "needs Go 1.25"),
+        ("simulate --target simulated:etcd:3.7.4", "needs Go 1.27, not go1.26.8"),
+        ("hunt --target simulated:etcd:3.7.4", "needs Go 1.27"),
         ("run --target simulated:etcd:3.4.23", "needs 3.5 or later"),
         ("run --target simulated:3.7.4", "simulated:etcd:3.7.4"),
         ("run --target simulated:etcd:.", "has no server/go.mod"),
@@ -38,7 +38,7 @@ from gauntlet.harness.tools.cache import ToolError
 )
 def test_refusals_leave_nothing_behind(command, words, tmp_path, monkeypatch, capsys):
     go = tmp_path / "go"
-    go.write_text("#!/bin/sh\necho go version go1.19.8 linux/amd64\n")
+    go.write_text("#!/bin/sh\necho go version go1.26.8 linux/amd64\n")
     go.chmod(0o755)
     monkeypatch.setenv("PATH", str(tmp_path), prepend=":")
     monkeypatch.setenv("GAUNTLET_CACHE", str(tmp_path / "cache"))
@@ -63,14 +63,14 @@ esac
 @pytest.mark.parametrize(
     ("installed", "setting", "of_the_module", "selected"),
     [
-        ("go1.26.8", "auto", "", "go1.26.8"),
+        ("go1.27.5", "auto", "", "go1.27.5"),
         ("go1.28rc1", "local", "", "go1.28rc1"),
         ("go1.28.0", "path", "", "go1.28.0"),
         ("go1.100.2", "local", "", "go1.100.2"),
         ("devel go1.29-0a1b2c Mon", "local", "", "go1.29-0a1b2c"),
         ("go1.28rc1", "auto", "", "go1.27.0"),
-        ("go1.19.8", "auto", "", "go1.27.0"),
-        ("go1.26.8", "auto", "go1.28.1", "go1.28.1"),
+        ("go1.26.8", "auto", "", "go1.27.0"),
+        ("go1.27.5", "auto", "go1.28.1", "go1.28.1"),
     ],
 )
 def test_a_newer_go_is_tried_unless_a_tested_one_will_do(
@@ -80,7 +80,7 @@ def test_a_newer_go_is_tried_unless_a_tested_one_will_do(
     program.write_text(GO.format(installed=installed, setting=setting))
     program.chmod(0o755)
     monkeypatch.setenv("PATH", str(program.parent), prepend=":")
-    monkeypatch.setattr(go_stdlib_overlay, "SUPPORTED", ("1.25", "1.26", "1.27"))
+    monkeypatch.setattr(go_stdlib_overlay, "TESTED_GO", "1.27")
     if of_the_module:
         (tmp_path / "go.mod").write_text(f"go version {of_the_module} linux/amd64")
     go = Go(tmp_path, "etcd")
@@ -88,7 +88,7 @@ def test_a_newer_go_is_tried_unless_a_tested_one_will_do(
     assert go.version == selected
 
 
-@pytest.mark.parametrize(("version", "is_untested"), [("go1.26.8", False), ("go1.99rc1", True)])
+@pytest.mark.parametrize(("version", "is_untested"), [("go1.27.5", False), ("go1.99rc1", True)])
 def test_a_build_says_that_its_go_is_untested_before_it_can_fail(version, is_untested, tmp_path, monkeypatch):
     go, said = Mock(version=version, side_effect=ToolError("it does not compile")), []
     monkeypatch.setattr(Build, "module", lambda _: nullcontext((go, [])))
@@ -194,7 +194,7 @@ def test_a_change_in_a_folder_that_replaces_a_module_needs_a_new_build(directive
 def test_a_go_work_that_would_change_the_build_is_reported(
     work, of_the_server, ignored, checkout, monkeypatch
 ):
-    (checkout / "go.work").write_text(f"go 1.26\n\n{work}\n")
+    (checkout / "go.work").write_text(f"go 1.27\n\n{work}\n")
     (checkout / "server/go.mod").write_text(f"module m\n\n{of_the_server}\n")
     monkeypatch.setenv("GAUNTLET_CACHE", str(checkout.parent / "cache"))
     monkeypatch.setattr(Build, "_compile", Mock(side_effect=ToolError("no Go")))

@@ -26,7 +26,7 @@ from gauntlet.harness.settings.project import (
 from gauntlet.harness.settings.pyproject_table import FILE, Config, read_config
 from gauntlet.harness.settings.resolve import Resolved
 from gauntlet.harness.settings.target_spec import Kind, TargetSpec
-from gauntlet.harness.targets.instrumented_etcd.go_stdlib_overlay import SUPPORTED
+from gauntlet.harness.targets.instrumented_etcd.go_stdlib_overlay import TESTED_GO
 from gauntlet.harness.targets.target_from_options import provide
 from gauntlet.harness.text.redaction import redact
 
@@ -56,7 +56,7 @@ GO = {
     "github": (
         b"      - name: Install Gauntlet",
         b"      - uses: actions/setup-go@v7\n        with:\n"
-        b'          go-version: "%b"\n          cache: false\n' % SUPPORTED[-1].encode(),
+        b'          go-version: "%b"\n          cache: false\n' % TESTED_GO.encode(),
     ),
     "gitlab": (
         b"    - " + INSTALL,

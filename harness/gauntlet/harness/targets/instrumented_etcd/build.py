@@ -128,8 +128,8 @@ class Build:
         path, began = folder / "etcd", time.monotonic()
         with self.module() as (go, flags), ThreadPoolExecutor(1) as pool:
             if not go_stdlib_overlay.fits(go.version):
-                newest = go_stdlib_overlay.SUPPORTED[-1]
-                say(f"{self}: trying {go.version}, which is untested; the newest tested Go is {newest}")
+                tested = go_stdlib_overlay.TESTED_GO
+                say(f"{self}: trying {go.version}, which is untested; the tested Go is {tested}")
             say(f"{self}: building it once, which takes a minute or two")
             if self.coverage:
                 covered = f"-coverpkg={MODULE},go.etcd.io/etcd/...,go.etcd.io/raft/..."
@@ -198,8 +198,8 @@ class Go:
 
     That toolchain is linked to another path, because Go refuses overlays for one in its module cache.
 
-    A Go that may download toolchains starts from a tested one. A toolchain that is newer than the tested ones
-    is tried if GOTOOLCHAIN leaves no choice, or if etcd asks for it. An older one is refused.
+    A Go that may download toolchains starts from the tested one. A newer toolchain is tried if GOTOOLCHAIN
+    leaves no choice, or if etcd asks for it. An older one is refused.
     """
 
     def __init__(self, work: Path, purpose: str) -> None:
@@ -210,8 +210,8 @@ class Go:
         if go_stdlib_overlay.fits(installed):
             return
         if self._in(Path("/"), "env", "GOTOOLCHAIN").strip().endswith("auto"):
-            self._settings["GOTOOLCHAIN"] = f"go{go_stdlib_overlay.SUPPORTED[-1]}.0+auto"
-        elif _series(installed) < _series(go_stdlib_overlay.SUPPORTED[0]):
+            self._settings["GOTOOLCHAIN"] = f"go{go_stdlib_overlay.TESTED_GO}.0+auto"
+        elif _series(installed) < _series(go_stdlib_overlay.TESTED_GO):
             raise go_stdlib_overlay.unsupported(installed)
 
     def __call__(self, *arguments: str) -> str:
@@ -221,7 +221,7 @@ class Go:
         return run_go([self._program, *arguments], folder, self._purpose, **self._settings)
 
     def _version_in(self, folder: Path) -> str:
-        """Returns the version that Go selects in the folder, such as `go1.26.8` or `go1.28rc1`."""
+        """Returns the version that Go selects in the folder, such as `go1.27.5` or `go1.28rc1`."""
         printed = self._in(folder, "version").removeprefix("go version ").removeprefix("devel ")
         return printed.partition(" ")[0]
 

@@ -16,7 +16,7 @@ from typing import Final
 from gauntlet.harness.tools.cache import ToolError
 
 SOURCES: Final = Path(__file__).with_name("go")
-SUPPORTED: Final = ("1.25", "1.26", "1.27")
+TESTED_GO: Final = "1.27"
 _RANDOM, _UNIX = "crypto/internal/sysrand", "internal/syscall/unix"
 PACKAGES: Final = ("sync", "runtime", "syscall", "os", "os/signal", "net", "flag", _RANDOM, _UNIX)
 
@@ -68,14 +68,12 @@ _HOOKED: Final = {
 
 
 def fits(version: str) -> bool:
-    """Returns whether the overlay supports this version of Go, which is spelled like `go1.26.8`."""
-    return ".".join(re.findall(r"\d+", version)[:2]) in SUPPORTED
+    """Returns whether the overlay supports this version of Go, which is spelled like `go1.27.5`."""
+    return ".".join(re.findall(r"\d+", version)[:2]) == TESTED_GO
 
 
 def unsupported(version: str) -> ToolError:
-    return ToolError(
-        f"instrumenting etcd needs Go {', '.join(SUPPORTED[:-1])} or {SUPPORTED[-1]}, not {version}"
-    )
+    return ToolError(f"instrumenting etcd needs Go {TESTED_GO}, not {version}")
 
 
 def write_overlay(files: Mapping[str, Sequence[Path]], simulated: bool, folder: Path) -> Path:

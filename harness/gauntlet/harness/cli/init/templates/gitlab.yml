@@ -1,6 +1,6 @@
 # Runs the tests in chaos/ and one of Gauntlet's suites. The store is named in pyproject.toml.
 gauntlet:
-  image: python:3.13
+  image: python:3.15
   timeout: 45 minutes
   # These replace the project's defaults, which were written for other jobs. Its runner tags still apply.
   before_script: []
