@@ -67,7 +67,7 @@ def signatures(name: str) -> dict[str, str]:
     module, _, attribute = name.partition(":")
     try:
         found = getattr(__import__(module, fromlist=[attribute]), attribute)
-    except (ImportError, AttributeError):
+    except ImportError, AttributeError:
         return {}
     members: set[str] = set()
     generated = hasattr(found, "DESCRIPTOR")  # protobuf adds attributes as they are used

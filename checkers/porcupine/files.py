@@ -15,11 +15,9 @@ from collections.abc import Callable, Generator, Iterable, Iterator
 from contextlib import ExitStack
 from itertools import chain
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from porcupine.history import HistoryError
-
-T = TypeVar("T")
 
 STDIN: Final = "-"
 MIB: Final = 1 << 20
@@ -76,7 +74,7 @@ def lines_of(blocks: Iterable[list[str]], strict: bool) -> Iterator[str]:
     return chain.from_iterable(checked() if strict else blocks)
 
 
-def read_document(path: Path | str, parse: Callable[[str], T], limit: int = MAX_LINE) -> T:
+def read_document[T](path: Path | str, parse: Callable[[str], T], limit: int = MAX_LINE) -> T:
     """Reads a whole file and parses it with `parse`, such as `json.loads` or `tomllib.loads`.
 
     The parser's errors propagate.

@@ -168,7 +168,7 @@ def _may_forget(step: Callable[..., object]) -> bool:
         return False
     try:
         function = ast.parse(textwrap.dedent(inspect.getsource(step))).body[0]
-    except (OSError, TypeError, SyntaxError):
+    except OSError, TypeError, SyntaxError:
         return False
     return isinstance(function, ast.FunctionDef) and _ends_open(function.body)
 

@@ -90,7 +90,7 @@ class Kernel:
                 return within_memory(
                     lambda: self._search_foreign(operations, model, reductions, limits), operations
                 )
-            except (NotImplementedError, OverflowError):
+            except NotImplementedError, OverflowError:
                 pass  # calls, times or concurrency beyond what the native kernel takes
         return search_in_python(operations, model, reductions, budget, clock, quick)
 
@@ -118,7 +118,7 @@ class Kernel:
         try:
             limits.update(first_failure=first_failure, verdict_only=verdict_only or hasty)
             return self._judge(self.columns(history), model, True, limits)
-        except (NotImplementedError, OverflowError):
+        except NotImplementedError, OverflowError:
             return None
 
     def columns(self, history: History) -> Any:

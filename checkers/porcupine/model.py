@@ -42,12 +42,10 @@ Rules for `step`:
 from __future__ import annotations
 
 from collections.abc import Collection, Hashable, Iterable, Mapping, Sequence
-from typing import Any, ClassVar, Final, Generic, NamedTuple, TypeVar
+from typing import Any, ClassVar, Final, NamedTuple
 
 from porcupine.history import Operation
 from porcupine.subclasses import AddedProperty, is_users_own
-
-S = TypeVar("S", bound=Hashable)
 
 
 class Rejected:
@@ -67,7 +65,7 @@ class Rejected:
         return f"Rejected({self.reason!r}, expected={self.expected!r}, got={self.got!r})"
 
 
-class OneOf(Generic[S]):
+class OneOf[S: Hashable]:
     """Returned by a model's `step` if any of several states may follow. The search tries them in order."""
 
     __slots__ = ("states",)
@@ -108,7 +106,7 @@ particular value.
 """
 
 
-class Model(Generic[S]):
+class Model[S: Hashable]:
     """The sequential specification of a system. See the module's text for the rules and an example."""
 
     name: ClassVar[str] = ""
@@ -224,7 +222,7 @@ class Model(Generic[S]):
         return (operation.client, identity) if self.uses_client else identity
 
 
-class LastWriter(Model[S]):
+class LastWriter[S: Hashable](Model[S]):
     """A model whose state is what the last effective write left: registers, compare-and-swap, one key.
 
     `writes` and `reads` name that value by a token. They let the checker narrow the time in which an

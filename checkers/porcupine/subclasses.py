@@ -23,9 +23,7 @@ from collections.abc import Awaitable, Callable, Hashable, Mapping
 from enum import EnumType
 from functools import cache, cached_property, lru_cache, partial
 from types import UnionType
-from typing import Any, ClassVar, Final, Generic, TypeVar, cast, get_args, get_origin, get_type_hints
-
-T = TypeVar("T")
+from typing import Any, ClassVar, Final, cast, get_args, get_origin, get_type_hints
 
 _PACKAGES: Final = ("gauntlet.", "porcupine.")
 _KEPT: Final = "_gauntlet_{}"  # where an instance has our value, in case the user takes the name
@@ -33,7 +31,7 @@ _KEPT: Final = "_gauntlet_{}"  # where an instance has our value, in case the us
 _signature = lru_cache(inspect.signature)
 
 
-class AddedProperty(Generic[T]):
+class AddedProperty[T]:
     """A read-only property that an instance attribute of the same name may shadow, unlike `property`."""
 
     def __init__(self, getter: Callable[[Any], T]) -> None:
@@ -43,7 +41,7 @@ class AddedProperty(Generic[T]):
         return cast(T, self) if instance is None else self.getter(instance)
 
 
-def as_meant(owner: T) -> T:
+def as_meant[T](owner: T) -> T:
     """Returns a view of a class or instance that gives the library's own meaning of each attribute.
 
     The view ignores attributes that a user's subclass defines under the same name for another purpose.
@@ -135,7 +133,9 @@ def _fits(value: Any, declared: Any) -> bool:
     if origin is ClassVar or origin is UnionType:
         return any(_fits(value, part) for part in parts)
     if origin is dict:
-        return isinstance(value, Mapping) and all(all(map(_fits, item, parts)) for item in value.items())
+        return isinstance(value, Mapping) and all(
+            all(map(_fits, item, parts, strict=False)) for item in value.items()
+        )
     if origin is list:
         return isinstance(value, list) and all(_fits(item, parts[0]) for item in value)
     if origin is tuple:
@@ -143,7 +143,7 @@ def _fits(value: Any, declared: Any) -> bool:
             return False
         if parts[-1] is ...:  # a model's state is long, and comes here at every step
             return parts[0] is Hashable or all(_fits(item, parts[0]) for item in value)
-        return len(value) == len(parts) and all(map(_fits, value, parts))
+        return len(value) == len(parts) and all(map(_fits, value, parts, strict=True))
     if isinstance(declared, EnumType):
         return value in list(declared)
     if declared is bool:
@@ -169,7 +169,7 @@ def _with_fallback(theirs: Callable[..., Any], ours: Callable[..., Any]) -> Call
         fallback = partial(ours, *arguments, **keywords)
         try:
             _signature(theirs).bind(*arguments, **keywords)
-        except (TypeError, ValueError):
+        except TypeError, ValueError:
             return fallback()
         result = theirs(*arguments, **keywords)
         if inspect.iscoroutinefunction(ours):

@@ -11,10 +11,8 @@ Rules:
 from __future__ import annotations
 
 from collections.abc import Hashable, Iterator
-from typing import Any, Generic, TypeVar
+from typing import Any
 from zlib import crc32
-
-V = TypeVar("V", bound=Hashable)
 
 # A node: (key, value, left, right, priority, count, digest). Tuples build faster than any class.
 _Node = tuple[Any, ...]
@@ -93,7 +91,7 @@ def _equal(one: _Node | None, other: _Node | None) -> bool:
     )
 
 
-class Tree(Generic[V]):
+class Tree[V: Hashable]:
     """An immutable sorted map with byte keys. `put` and `remove` return a new map."""
 
     __slots__ = ("_root",)

@@ -20,6 +20,6 @@ async def stay_registered(client, key, address):
                 renewed = await renewals.receive()
             if renewed.TTL <= 0:  # expired, and the key went with it
                 lease = None
-        except (RpcError, TimeoutError):
+        except RpcError, TimeoutError:
             pass  # the lease may still be alive, so try it again
         await asyncio.sleep(1)

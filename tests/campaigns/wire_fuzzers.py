@@ -159,7 +159,7 @@ class Worker:
     async def _once(self) -> None:
         try:
             await self.fuzz(self)
-        except (OSError, EOFError, ssl.SSLError):  # cut off, which is what it came for (TimeoutError too)
+        except OSError, EOFError, ssl.SSLError:  # cut off, which is what it came for (TimeoutError too)
             self.refused += 1
         finally:
             for writer in self.open:

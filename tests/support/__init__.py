@@ -9,7 +9,7 @@ import time
 from collections.abc import Callable, Coroutine
 from dataclasses import replace
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import pytest
 from gauntlet.harness.plan import Plan
@@ -30,7 +30,6 @@ PUBLIC = Path(__file__).parents[2] / (os.environ.get("GAUNTLET_PUBLIC_FILES") or
 if os.environ.get("GAUNTLET_PUBLIC_FILES") and not PUBLIC.is_dir():
     raise pytest.UsageError(f"GAUNTLET_PUBLIC_FILES names {PUBLIC}, which is not a folder")
 
-T = TypeVar("T")
 
 _ports = PortPool()
 
@@ -94,7 +93,7 @@ class _Loop(asyncio.SelectorEventLoop):
         return super().time() + self.ahead
 
 
-def run_with_clock(main: Coroutine[Any, Any, T]) -> T:
+def run_with_clock[T](main: Coroutine[Any, Any, T]) -> T:
     """`asyncio.run` with a clock that `pass_time` puts forward: time-outs of minutes end at once."""
     with asyncio.Runner(loop_factory=_Loop) as runner:
         return runner.run(main)

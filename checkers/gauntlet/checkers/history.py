@@ -81,7 +81,7 @@ def _loads(line: str) -> object:
     """
     try:
         return msgspec.json.decode(line)
-    except (msgspec.DecodeError, UnicodeEncodeError):
+    except msgspec.DecodeError, UnicodeEncodeError:
         return json.loads(line)
 
 

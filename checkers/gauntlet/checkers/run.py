@@ -8,7 +8,7 @@ import re
 from collections.abc import Callable, Collection, Hashable, Iterator, Mapping, Sequence
 from dataclasses import asdict, dataclass, field, replace
 from functools import wraps
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 from gauntlet.checkers.etcd import calls as c
 from gauntlet.checkers.etcd.watches import Watcher
@@ -18,7 +18,6 @@ from gauntlet.checkers.guarantees import Finding
 from gauntlet.checkers.model.specification import Model
 from porcupine.history import Operation
 
-T = TypeVar("T")
 Fields = Mapping[str, Any]
 CARRIED: Final = "carried"  # the tag of an operation that is another epoch's own
 PROCESS: Final = "process"  # the object of an operation that starts a member; its key is the peer URL
@@ -332,7 +331,7 @@ def error_of(operation: Operation) -> Fields:
     return error if isinstance(error, Mapping) else {}
 
 
-def once(derive: Callable[[Run], T]) -> Callable[[Run], T]:
+def once[T](derive: Callable[[Run], T]) -> Callable[[Run], T]:
     """Decorates a function of a run so that its result is cached in `run.derived`. Several checks can then
     share the result, whichever runs first.
     """

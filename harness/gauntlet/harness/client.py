@@ -18,7 +18,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Iterable, Sequence
 from types import TracebackType
-from typing import Generic, Self, TypeVar, cast
+from typing import Self, cast
 
 from gauntlet.api.errors import Code, RpcError
 from gauntlet.api.messages import etcdserverpb as pb
@@ -28,13 +28,10 @@ from gauntlet.harness.transport.channel import ChannelStream, Dial, grpc_channel
 from gauntlet.harness.transport.tls import Tls
 from google.protobuf.message import DecodeError, Message
 
-Request = TypeVar("Request", bound=Message)
-Response = TypeVar("Response", bound=Message)
-
 CLOSED = RpcError(Code.CANCELLED, "the client is closed", definite=True)  # said before anything is sent
 
 
-def _parse(kind: type[Response], data: bytes) -> Response:
+def _parse[Response: Message](kind: type[Response], data: bytes) -> Response:
     try:
         return kind.FromString(data)
     except DecodeError as error:
@@ -51,7 +48,7 @@ def _look_at(reading: asyncio.Future[bytes | None]) -> None:
         reading.exception()
 
 
-class Stream(Generic[Request, Response]):
+class Stream[Request: Message, Response: Message]:
     """A streaming call. Iterate over it for the answers; it ends when the server ends it with OK.
 
     One task may send while another receives; two must not receive at once.
@@ -228,7 +225,9 @@ class EtcdClient(Connection):
     Every method makes one attempt; `timeout` is in seconds, None for the client's own.
     """
 
-    async def _do(self, path: str, request: Message, kind: type[Response], timeout: float | None) -> Response:
+    async def _do[Response: Message](
+        self, path: str, request: Message, kind: type[Response], timeout: float | None
+    ) -> Response:
         response = await self.call(path, request, timeout=timeout)
         assert isinstance(response, kind), f"{path} answers with {type(response).__name__}"
         return response

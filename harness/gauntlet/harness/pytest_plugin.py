@@ -144,7 +144,7 @@ def _announcement(config: pytest.Config, of_conformance: bool) -> list[str]:
 
 
 @pytest.fixture
-def gauntlet_run(request: pytest.FixtureRequest, tmp_path: Path) -> Generator[RunResult, None, None]:
+def gauntlet_run(request: pytest.FixtureRequest, tmp_path: Path) -> Generator[RunResult]:
     """The result of the run that the mark `gauntlet` describes. The run is over when the test begins, and
     `check()` fails the test unless it was valid."""
     from gauntlet.harness.testing import run_once
@@ -158,9 +158,7 @@ def gauntlet_run(request: pytest.FixtureRequest, tmp_path: Path) -> Generator[Ru
 
 
 @pytest.fixture
-def gauntlet_cluster(
-    request: pytest.FixtureRequest, tmp_path: Path
-) -> Generator[ClusterUnderTest, None, None]:
+def gauntlet_cluster(request: pytest.FixtureRequest, tmp_path: Path) -> Generator[ClusterUnderTest]:
     """A new cluster behind Toxiproxy, for `scenario()`, `run()` and `up()`. It is stopped after the test."""
     from gauntlet.harness.testing import ClusterUnderTest
 
@@ -176,7 +174,7 @@ def gauntlet_cluster(
 @pytest.fixture(scope="module")
 def gauntlet_module_cluster(
     request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
-) -> Generator[ClusterUnderTest, None, None]:
+) -> Generator[ClusterUnderTest]:
     """Like `gauntlet_cluster`, but the tests and fixtures of a module share the cluster and its data. The
     module's mark describes the cluster, and a test's mark may change the load and the checks."""
     module = _module_cluster(request.node)
@@ -297,7 +295,7 @@ def _tidy(request: pytest.FixtureRequest, settings: dict[str, Any], members: Pat
 @pytest.hookimpl(hookwrapper=True)
 def pytest_make_collect_report(
     collector: pytest.Collector,
-) -> Generator[None, Any, None]:
+) -> Generator[None, Any]:
     """Reports invalid Gauntlet marks as a collection error of the module that has them."""
     outcome = yield
     if outcome.excinfo:
@@ -341,7 +339,7 @@ def _restore_sigterm() -> None:
 
 
 @pytest.hookimpl(hookwrapper=True)
-def pytest_runtest_protocol(item: pytest.Item) -> Generator[None, Any, None]:
+def pytest_runtest_protocol(item: pytest.Item) -> Generator[None, Any]:
     outcome = yield
     attempt: Attempt | None = vars(item).get(_ATTEMPT)
     if outcome.excinfo and attempt is not None:
@@ -375,7 +373,7 @@ def _ledger(owner: object) -> Ledger:
 
 
 @pytest.hookimpl(hookwrapper=True)
-def pytest_fixture_setup(request: pytest.FixtureRequest) -> Generator[None, Any, None]:
+def pytest_fixture_setup(request: pytest.FixtureRequest) -> Generator[None, Any]:
     """Collects the verdicts of the runs that a fixture makes while it is set up.
 
     A fixture of wider scope gets a ledger of its own, since any of the tests that share it may read its
@@ -402,7 +400,7 @@ def pytest_fixture_setup(request: pytest.FixtureRequest) -> Generator[None, Any,
 
 
 @pytest.hookimpl(hookwrapper=True)
-def pytest_runtest_call(item: pytest.Item) -> Generator[None, Any, None]:
+def pytest_runtest_call(item: pytest.Item) -> Generator[None, Any]:
     """Collects the verdicts of the runs that the test makes itself, without a fixture."""
     with _ledger(item).open():
         yield
@@ -444,7 +442,7 @@ class _AfterTheTest:
     @pytest.hookimpl(hookwrapper=True, tryfirst=True)
     def pytest_runtest_makereport(
         self, item: pytest.Item, call: pytest.CallInfo[None]
-    ) -> Generator[None, Any, None]:
+    ) -> Generator[None, Any]:
         """Records the final report of a test phase. This is the outermost wrapper, so it sees the changes by
         `xfail`.
         """
@@ -494,7 +492,7 @@ def pytest_runtest_teardown(item: pytest.Item) -> None:
 
 
 @pytest.hookimpl(hookwrapper=True, trylast=True)
-def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) -> Generator[None, Any, None]:
+def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) -> Generator[None, Any]:
     """Makes pytest report a failed run or a harness error by its message alone, without a traceback.
 
     This is the innermost wrapper, and it replaces the exception only while the report is made, so debuggers

@@ -28,7 +28,7 @@ from contextlib import closing, suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from types import TracebackType
-from typing import Any, Self, TypeVar, Unpack
+from typing import Any, Self, Unpack
 
 from gauntlet.harness.analysis.unread_verdicts import note_seen, watch
 from gauntlet.harness.application.process import ENDPOINTS
@@ -85,7 +85,6 @@ __all__ = [
     "run_once",
 ]
 
-T = TypeVar("T")
 
 _NOTICE_SECONDS = 0.02  # for which the loop turns, to learn of processes that have ended
 DURATION = 10.0  # seconds of load where nothing else is said; tests should be short
@@ -279,7 +278,7 @@ class ClusterUnderTest:
         """`HOST:PORT` by member name, bypassing the links that faults break."""
         return self.target.direct_endpoints
 
-    def call(self, work: Coroutine[Any, Any, T]) -> T:
+    def call[T](self, work: Coroutine[Any, Any, T]) -> T:
         """Runs a coroutine on the cluster's event loop, and returns its result.
 
         For example: `cluster.call(cluster.target.members["m1"].kill())`.
@@ -382,7 +381,7 @@ class ClusterUnderTest:
         self._require_idle()
         return await self._runner.awaiting(lambda: self.run(**changes))
 
-    async def acall(self, work: Coroutine[Any, Any, T]) -> T:
+    async def acall[T](self, work: Coroutine[Any, Any, T]) -> T:
         """Awaits a coroutine on the cluster's event loop: the async form of `call`. Calls and runs on one
         cluster execute one at a time.
         """

@@ -475,7 +475,7 @@ class Node:
         self.received_appends += message.type is MessageType.APP
         try:
             self.raft.step(message)
-        except (StepPeerNotFound, StepLocalMessage, ProposalDropped):
+        except StepPeerNotFound, StepLocalMessage, ProposalDropped:
             return
         if core.log.snapshot is not None:
             # Raft has the snapshot's members already: an older change of them must not come on top.

@@ -7,15 +7,14 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Generator, Iterable
 from heapq import merge
-from typing import Any, TypeVar
+from typing import Any
 
-T = TypeVar("T")
-Steps = Generator[None, None, T]
+type Steps[T] = Generator[None, None, T]
 
 SORTED_AT_ONCE = 4000
 
 
-def finished(steps: Steps[T]) -> T:
+def finished[T](steps: Steps[T]) -> T:
     """Runs the generator `steps` to its end without pausing, and returns its return value."""
     while True:
         try:
@@ -25,7 +24,7 @@ def finished(steps: Steps[T]) -> T:
             return value
 
 
-def in_order(
+def in_order[T](
     items: Collection[T], key: Callable[[T], Any] = lambda item: item, *, reverse: bool = False
 ) -> Steps[Iterable[T]]:
     """Sorts `items` like `sorted`, but in steps. With many items, the result is a lazy merge of sorted

@@ -7,7 +7,7 @@ The rules about which fault holds which link are the same, but no Toxiproxy is n
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from typing import TypeVar, cast
+from typing import cast
 
 from gauntlet.harness.targets.links import CLIENT, PEER, Link, Links
 from gauntlet.harness.targets.network.peer_switchboard_client import LinkCount
@@ -15,8 +15,6 @@ from gauntlet.harness.toxiproxy.client import ProxyState, ToxicState, Toxiproxy,
 from gauntlet.harness.toxiproxy.toxic_schema import DOWNSTREAM, UPSTREAM, check_attributes
 from gauntlet.simulation.net import LinkState, Network
 from gauntlet.simulation.world import SECOND
-
-R = TypeVar("R")
 
 KNOWN = ("latency", "bandwidth", "timeout", "slicer")
 
@@ -100,5 +98,5 @@ class SimulatedLinks(Links):
             if link.dialer != "client" and self._is_in_use(link.dialer, self._links[link.name].target)
         }
 
-    async def _carry_out(self, job: Callable[[], R]) -> R:
+    async def _carry_out[R](self, job: Callable[[], R]) -> R:
         return job()

@@ -21,7 +21,7 @@ from collections import deque
 from collections.abc import Callable, Coroutine
 from contextlib import suppress
 from contextvars import Context
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from gauntlet.simulation.clock import MachineClock
 from gauntlet.simulation.world import SECOND, World
@@ -29,7 +29,6 @@ from gauntlet.simulation.world import SECOND, World
 if TYPE_CHECKING:
     from gauntlet.simulation.net import Machine
 
-T = TypeVar("T")
 
 CALLBACKS = 200_000
 UNHEARD = 1.0  # seconds
@@ -126,8 +125,9 @@ class Loop(asyncio.AbstractEventLoop):
         events._set_running_loop(self)
         for task in self._tasks:
             task._log_destroy_pending = False  # type: ignore[attr-defined]
-            with suppress(BaseException):  # what they do in their `finally` no longer matters
-                task.get_coro().close()
+            if coroutine := task.get_coro():
+                with suppress(BaseException):  # what they do in their `finally` no longer matters
+                    coroutine.close()
         events._set_running_loop(outside)
         self._tasks.clear()
 
@@ -214,7 +214,7 @@ class Loop(asyncio.AbstractEventLoop):
     def create_future(self) -> asyncio.Future[Any]:
         return asyncio.Future(loop=self)
 
-    def create_task(self, coro: Coroutine[Any, Any, T], **options: Any) -> asyncio.Task[T]:  # type: ignore[override]
+    def create_task[T](self, coro: Coroutine[Any, Any, T], **options: Any) -> asyncio.Task[T]:
         task = asyncio.Task(coro, loop=self, **options)
         self._tasks.add(task)
         task.add_done_callback(self._task_ended)

@@ -44,7 +44,7 @@ async def scripted(*answers: bytes, close: bool = True) -> AsyncIterator[int]:
                     break
             if not close:
                 await reader.read()
-        except (asyncio.IncompleteReadError, ConnectionError):
+        except asyncio.IncompleteReadError, ConnectionError:
             pass
         finally:
             writer.close()
@@ -266,7 +266,7 @@ def test_an_upload_goes_out_in_pieces(serve: Any) -> None:
         request.on_data(lambda data: sizes.append(len(data)))
         request.on_end(lambda: responder.send(200, b"%d" % sum(sizes)))
 
-    async def pieces() -> AsyncGenerator[bytes, None]:
+    async def pieces() -> AsyncGenerator[bytes]:
         for _ in range(40):
             yield bytes(100_000)
 
@@ -286,7 +286,7 @@ def test_an_upload_stops_when_the_server_has_answered(serve: Any) -> None:
     def refuse(request: HttpRequest, responder: HttpResponder) -> None:
         responder.send(412, b"cluster ID mismatch\n")
 
-    async def pieces() -> AsyncGenerator[bytes, None]:
+    async def pieces() -> AsyncGenerator[bytes]:
         for i in range(100_000):
             sent.append(i)
             yield bytes(10_000)
@@ -309,7 +309,7 @@ def test_an_upload_that_breaks_off_never_looks_whole(serve: Any, until: Any) -> 
         request.on_end(lambda: events.append("end"))
         responder.on_close(lambda: events.append("lost"))
 
-    async def pieces() -> AsyncGenerator[bytes, None]:
+    async def pieces() -> AsyncGenerator[bytes]:
         yield b"part"
         raise OSError("the disk failed")
 
@@ -329,7 +329,7 @@ def test_an_upload_nobody_takes_stalls(serve: Any) -> None:
         request.on_data(lambda data: None)
         request.pause()
 
-    async def pieces() -> AsyncGenerator[bytes, None]:
+    async def pieces() -> AsyncGenerator[bytes]:
         while True:
             yield bytes(1 << 20)
 

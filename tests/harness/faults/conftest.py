@@ -8,7 +8,7 @@ import time
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Mapping
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import grpc
 import pytest
@@ -21,8 +21,6 @@ from gauntlet.harness.targets import Target
 from gauntlet.harness.tools.cancel_safe_asyncio import ended
 from gauntlet.harness.tools.undo_commands import Undo, notes_folder
 from gauntlet.workloads.client import Client
-
-T = TypeVar("T")
 
 
 class MonotonicClock:
@@ -57,7 +55,7 @@ def lines() -> Lines:
 
 
 @pytest.fixture
-def run() -> Callable[[Coroutine[Any, Any, T]], T]:
+def run[T]() -> Callable[[Coroutine[Any, Any, T]], T]:
     """Runs a coroutine with a deadline."""
 
     def runner(main: Coroutine[Any, Any, T]) -> T:
@@ -188,7 +186,7 @@ async def healthy_servers(count: int) -> AsyncIterator[list[str]]:
                 await asyncio.gather(pass_on(reader, forth), pass_on(back, writer))
             while await reader.readuntil(b"\r\n\r\n"):
                 writer.write(page)
-        except (asyncio.IncompleteReadError, ConnectionError):
+        except asyncio.IncompleteReadError, ConnectionError:
             pass
         finally:
             writer.close()

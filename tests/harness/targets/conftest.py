@@ -7,18 +7,16 @@ import re
 import sys
 from collections.abc import Callable, Coroutine, Iterator
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import pytest
 import support
 from gauntlet.harness.targets.base import TargetOptions
 from support.needs import need
 
-T = TypeVar("T")
-
 
 @pytest.fixture
-def run() -> Callable[[Coroutine[Any, Any, T]], T]:
+def run[T]() -> Callable[[Coroutine[Any, Any, T]], T]:
     """Runs a coroutine with a deadline."""
 
     def runner(main: Coroutine[Any, Any, T]) -> T:

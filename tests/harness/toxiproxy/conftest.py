@@ -8,14 +8,12 @@ import sys
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterator
 from contextlib import asynccontextmanager
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import pytest
 from gauntlet.harness.tools.ports import PortPool
 from gauntlet.harness.toxiproxy.client import Toxiproxy, ToxiproxyUnreachable
 from support.needs import need
-
-T = TypeVar("T")
 
 
 def start(kind: str, port: int, log: Path) -> subprocess.Popen[bytes]:
@@ -77,7 +75,7 @@ def api(server: tuple[str, int]) -> Iterator[Toxiproxy]:
 
 
 @pytest.fixture
-def run() -> Callable[[Coroutine[Any, Any, T]], T]:
+def run[T]() -> Callable[[Coroutine[Any, Any, T]], T]:
     """Runs a coroutine with a deadline."""
 
     def runner(main: Coroutine[Any, Any, T]) -> T:

@@ -246,7 +246,7 @@ def test_noise_is_refused_or_read(noise: bytes) -> None:
     ):
         try:
             decode(noise)
-        except (DecodeError, MalformedConfChange):
+        except DecodeError, MalformedConfChange:
             continue
 
 

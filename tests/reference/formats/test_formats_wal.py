@@ -287,6 +287,6 @@ def test_noise_is_refused(noise: bytes) -> None:
         records = read(noise)
         for record in records:
             wal.Replay().feed(record)
-    except (wal.WalError, DecodeError):
+    except wal.WalError, DecodeError:
         return
     assert len(records) <= len(noise) // 8

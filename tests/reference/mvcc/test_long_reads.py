@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Generator
 from itertools import product
 from random import Random
-from typing import Any, TypeVar
+from typing import Any
 
 import pytest
 from gauntlet.api.messages import etcdserverpb as pb
@@ -15,7 +15,6 @@ from gauntlet.reference.mvcc.store import Store
 from gauntlet.reference.steps import finished
 from support import node_messages
 
-T = TypeVar("T")
 ALL = {"key": b"\0", "range_end": b"\0"}
 
 
@@ -40,7 +39,7 @@ def change(store: Store, source: Random) -> None:
         finished(node_messages.delete_range(store, pb.DeleteRangeRequest(key=key)))
 
 
-def finish(steps: Generator[None, None, T], between: Callable[[], object] = lambda: None) -> tuple[T, int]:
+def finish[T](steps: Generator[None, None, T], between: Callable[[], object] = lambda: None) -> tuple[T, int]:
     """What the steps come to, and how many there were."""
     count = 0
     while True:

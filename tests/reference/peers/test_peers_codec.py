@@ -182,7 +182,7 @@ def test_rubbish_is_refused_or_waits_but_never_crashes(data: bytes, sizes: list[
             for size in sizes:
                 decoder.feed(rest[:size])
                 rest = rest[size:]
-        except (CodecError, DecodeError):
+        except CodecError, DecodeError:
             continue
 
 

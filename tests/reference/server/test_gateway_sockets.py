@@ -67,7 +67,7 @@ class Client:
             elif size == 127:
                 size = int.from_bytes(self._take(8), "big")
             payload = self._take(size)
-        except (EOFError, ConnectionResetError):
+        except EOFError, ConnectionResetError:
             return 0, None
         opcode = first & 0x0F
         return opcode, normal(json.loads(payload)) if opcode == TEXT else payload

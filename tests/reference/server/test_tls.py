@@ -56,7 +56,7 @@ def get(port: int, tls: ssl.SSLContext, path: str = "/health") -> int:
 def refused(port: int, tls: ssl.SSLContext) -> bool:
     try:
         get(port, tls)
-    except (ssl.SSLError, ConnectionError, http.client.HTTPException):
+    except ssl.SSLError, ConnectionError, http.client.HTTPException:
         return True
     return False
 

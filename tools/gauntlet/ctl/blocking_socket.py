@@ -93,7 +93,7 @@ class BlockingSocket:
                 self._turn()
             if failure := self.connection.settled.exception():
                 raise failure
-        except (OSError, ValueError, RpcError):
+        except OSError, ValueError, RpcError:
             self._socket.close()
             raise
 

@@ -68,7 +68,7 @@ class Console:
         before = signal.signal(signal.SIGINT, signal.default_int_handler)
         try:
             return getpass(prompt)
-        except (EOFError, KeyboardInterrupt):
+        except EOFError, KeyboardInterrupt:
             raise Failure("no password was typed") from None
         finally:
             signal.signal(signal.SIGINT, before)

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from contextlib import AbstractAsyncContextManager
-from typing import TYPE_CHECKING, NamedTuple, Protocol, TypeVar
+from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 from gauntlet.api.errors import RpcError
 from gauntlet.api.wire.client_connection import ClientStream, Metadata
@@ -38,10 +38,7 @@ class Channel(Protocol):
     async def close(self) -> None: ...
 
 
-C = TypeVar("C", bound=Channel)
-
-
-class Runtime(Protocol[C]):
+class Runtime[C: Channel](Protocol):
     def channel(self, url: str, dialing: Dialing) -> C:
         """Returns a channel to `url` that is not connected yet.
 

@@ -35,7 +35,7 @@ class Watch:
             with suppress(RpcError):
                 self._stream.send(pb.WatchRequest(progress_request=pb.WatchProgressRequest()))
 
-    async def responses(self) -> AsyncGenerator[pb.WatchResponse, None]:
+    async def responses(self) -> AsyncGenerator[pb.WatchResponse]:
         """Yields responses with events or progress notifications.
 
         If the watch ends, the last has `canceled` set.

@@ -12,7 +12,7 @@ from __future__ import annotations
 import asyncio
 import random
 from collections.abc import Awaitable, Callable, Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 from gauntlet.api.errors import KNOWN, Code, RpcError
 from gauntlet.api.messages import etcdserverpb as pb
@@ -31,8 +31,6 @@ _LEFT = RpcError(Code.UNAVAILABLE, "the proxy has moved to another member")
 _PROBE = pb.RangeRequest(key=b"health", count_only=True).SerializeToString()
 # A member looks at permissions after it has heard from the leader, so these refusals show health.
 _NOT_LOGGED_IN = (Code.INVALID_ARGUMENT, Code.PERMISSION_DENIED)
-
-T = TypeVar("T")
 
 
 class Cluster:
@@ -55,7 +53,7 @@ class Cluster:
         """Opens a stream to a member, or raises RpcError. The caller must cancel the stream when done."""
         return await self._at_a_member(lambda channel: channel.stream(path, None, metadata))
 
-    async def _at_a_member(self, attempt: Callable[[Http2Channel], Awaitable[T]]) -> T:
+    async def _at_a_member[T](self, attempt: Callable[[Http2Channel], Awaitable[T]]) -> T:
         tried: set[str] = set()
         while True:
             url = self.url

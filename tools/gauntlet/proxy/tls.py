@@ -63,5 +63,5 @@ def _has_no_name(cert_file: str) -> bool:
 
     try:
         return not common_name(x509.load_pem_x509_certificate(Path(cert_file).read_bytes()))
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return False

@@ -12,7 +12,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from ssl import SSLContext
-from typing import Any, TypeVar
+from typing import Any
 
 from gauntlet.api import errors
 from gauntlet.api.errors import Code, RpcError
@@ -23,7 +23,6 @@ from gauntlet.api.wire.http2_client import Http2Channel
 from gauntlet.ui.keys import ALL_KEYS, KeyRange
 from google.protobuf.message import Message
 
-T = TypeVar("T")
 Json = dict[str, Any]
 
 CALL_SECONDS = 5.0
@@ -80,7 +79,7 @@ class Cluster:
                 raise ValueError(f"{endpoint!r} is not an endpoint: give HOST:PORT or a URL") from None
         return self._channels[endpoint]
 
-    async def at_any(self, attempt: Callable[[str], Awaitable[T]], *, repeatable: bool) -> T:
+    async def at_any[T](self, attempt: Callable[[str], Awaitable[T]], *, repeatable: bool) -> T:
         """Calls `attempt` with each endpoint in turn, and returns the result from the first that is
         available.
 

@@ -22,7 +22,7 @@ from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import AsyncExitStack, contextmanager, suppress
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from gauntlet.api.errors import RpcError
 from gauntlet.api.messages import authpb
@@ -32,7 +32,6 @@ from gauntlet.workloads.logins import LOGIN_SECONDS
 from gauntlet.workloads.range_stream import RangeStreams
 from gauntlet.workloads.workload import Workload, beside, step, together
 
-T = TypeVar("T")
 Chase = Callable[[], Awaitable[None]]
 Question = Callable[[Client], Awaitable[object]]
 
@@ -212,7 +211,7 @@ class Chaser(Workload):
         finally:
             idle.append(etcd)
 
-    async def _at(self, member: str, call: Callable[[Client], Awaitable[T]]) -> T:
+    async def _at[T](self, member: str, call: Callable[[Client], Awaitable[T]]) -> T:
         self._unpaid += 1
         with self._client(member) as etcd:
             return await call(etcd)
@@ -220,7 +219,7 @@ class Chaser(Workload):
     def _in_the_background(self, member: str, call: Question) -> None:
         self._tasks.create_task(_ignoring_errors(partial(self._at, member, call)))
 
-    async def _change(self, call: Callable[[Client], Awaitable[T]]) -> T:
+    async def _change[T](self, call: Callable[[Client], Awaitable[T]]) -> T:
         """Makes the write `call` at this probe's member.
 
         Half of the time, the other members get a read just before.

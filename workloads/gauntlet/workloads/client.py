@@ -434,7 +434,7 @@ class Client:
         try:
             await stream.send(pb.LeaseKeepAliveRequest(ID=lease))
             answer = await stream.receive(self.timeout)
-        except (RpcError, TimeoutError, asyncio.CancelledError):
+        except RpcError, TimeoutError, asyncio.CancelledError:
             self._renewals = None
             await stream.close()
             raise

@@ -141,7 +141,7 @@ class ByRecipe(Contender):
         try:
             while (ahead := await self._youngest_ahead()).kvs:
                 await self._deleted(ahead.kvs[0].key, ahead.header.revision, deadline)
-        except (RpcError, TimeoutError):
+        except RpcError, TimeoutError:
             with suppress(RpcError):
                 await self.etcd.delete(self.key)
             raise

@@ -27,12 +27,11 @@ from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from functools import cache
-from typing import Any, ClassVar, Final, Protocol, TypeVar, cast
+from typing import Any, ClassVar, Final, Protocol, cast
 
 from gauntlet.api.errors import RpcError
 from gauntlet.workloads.client import PATHS, Avoided, Client, setting_up
 
-T = TypeVar("T")
 Step = Callable[[Any], Awaitable[object]]
 
 REST: Final = 0.1  # seconds that a client rests after a call that failed
@@ -373,7 +372,7 @@ class Workload:
         """Returns an ID for a lease that this client is about to grant."""
         return self.random.randrange(1, 1 << 40) if self.place.new_lease is None else self.place.new_lease()
 
-    def pick(self, *items: T) -> T:
+    def pick[T](self, *items: T) -> T:
         """Returns one of `items` at random.
 
         Without items, raises NothingToDo, so that another step is drawn.
@@ -457,7 +456,7 @@ class Workload:
                 async with self._gauntlet_step_lock:
                     await _attempt(self, method, self)
                 return
-            except (NothingToDo, Avoided):
+            except NothingToDo, Avoided:
                 continue
         await asyncio.sleep(REST)
 
@@ -513,7 +512,7 @@ async def take_step(workload: Workload, method: Step | None = None) -> bool:
     try:
         async with workload._gauntlet_step_lock:
             await _attempt(workload, method, workload)
-    except (NothingToDo, Avoided):
+    except NothingToDo, Avoided:
         return False
     return True
 
@@ -543,7 +542,7 @@ async def _attempt(workload: Workload, method: Callable[..., Awaitable[object]],
     try:
         with exits_as_errors():
             await method(*arguments)
-    except (RpcError, TimeoutError):
+    except RpcError, TimeoutError:
         pass
     except _OF_WRONG_RESPONSES as error:
         if workload._gauntlet_on_error is None:

@@ -16,7 +16,6 @@ from typing import Any, TypeVar
 from google.protobuf.descriptor import FieldDescriptor
 from google.protobuf.message import Message
 
-M = TypeVar("M", bound=Message)
 Form = Callable[[Any], Any]
 
 _FORMS: dict[type[Message], Callable[[Message], dict[str, Any]]] = {}
@@ -38,7 +37,7 @@ def plain_bytes(value: bytes) -> str | dict[str, str]:
         return {"base64": base64.b64encode(value).decode()}
 
 
-def filled(kind: type[M], value: Mapping[str, Any]) -> M:
+def filled[M: Message](kind: type[M], value: Mapping[str, Any]) -> M:
     """Builds a protobuf message of type `kind` from the dict `value`. It is the inverse of `plain`.
 
     Raises KeyError for a field that the message does not have.

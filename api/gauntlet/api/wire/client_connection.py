@@ -18,7 +18,7 @@ import math
 from collections import deque
 from collections.abc import Callable, Generator, Sequence
 from struct import Struct
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 from urllib.parse import unquote_to_bytes
 
 from gauntlet.api.errors import Code, RpcError, classify
@@ -73,10 +73,9 @@ NO_CONNECTION = RpcError(Code.UNAVAILABLE, "there is no connection", definite=Tr
 COMPRESSED = RpcError(Code.INTERNAL, "an unrequested compressed response")
 
 Answered = Callable[[bytes | RpcError], None]
-T = TypeVar("T")
 
 
-class Future(Protocol[T]):
+class Future[T](Protocol):
     def done(self) -> bool: ...
     def set_result(self, result: T, /) -> None: ...
     def set_exception(self, error: BaseException, /) -> None: ...

@@ -215,7 +215,7 @@ class HttpClientConnection(asyncio.Protocol):
         method: str,
         target: str,
         headers: Mapping[str, str],
-        pieces: AsyncGenerator[bytes, None],
+        pieces: AsyncGenerator[bytes],
         *,
         stall_timeout: float = 5.0,
         answer_timeout: float = 5.0,

@@ -72,7 +72,7 @@ class JsonError(Exception):
     """
 
 
-def read_message(data: bytes, message: Message, *, first: bool = False) -> Generator[None, None, None]:
+def read_message(data: bytes, message: Message, *, first: bool = False) -> Generator[None]:
     """Fills `message` from the JSON value in `data`, yielding now and then so that other work can run.
 
     With `first`, only the first of several values is read. Raises JsonError for invalid input, which may
@@ -192,7 +192,7 @@ class _Reader:
         self._text = text
         self._at = 0
 
-    def message(self, message: Message, depth: int) -> Generator[None, None, None]:
+    def message(self, message: Message, depth: int) -> Generator[None]:
         if depth >= MAX_DEPTH:
             raise JsonError("proto: exceeded max recursion depth")
         word, start = self._next()
@@ -221,7 +221,7 @@ class _Reader:
 
     def _field(
         self, message: Message, field: FieldDescriptor, raw: str, start: int, unions: set[str], depth: int
-    ) -> Generator[None, None, None]:
+    ) -> Generator[None]:
         if self._peek() == "null":
             self._next()
             return
@@ -242,7 +242,7 @@ class _Reader:
         if value is not None:
             setattr(message, field.name, value)
 
-    def _list(self, message: Message, field: FieldDescriptor, depth: int) -> Generator[None, None, None]:
+    def _list(self, message: Message, field: FieldDescriptor, depth: int) -> Generator[None]:
         word, start = self._next()
         if word != "[":
             raise self._unexpected(word, start)
@@ -374,7 +374,7 @@ def _bytes(text: str) -> Any:
     try:
         raw = text.encode("ascii")
         return base64.b64decode(raw.translate(_FROM_URL) if url else raw, validate=True)
-    except (UnicodeEncodeError, binascii.Error):
+    except UnicodeEncodeError, binascii.Error:
         return _INVALID
 
 

@@ -258,7 +258,7 @@ class _View:
         In them it could not reach a quorum, or had no watch by its own choice.
         """
         broken = {watch.ended_ns for watch in self.attempts if watch.is_broken}
-        pauses = map(Span, self._open.ends, self._open.starts[1:])
+        pauses = map(Span, self._open.ends, self._open.starts[1:], strict=False)
         chosen = (pause for pause in pauses if pause.start not in broken)
         return Windows([*self.knowledge.unreachable.spans, *chosen])
 

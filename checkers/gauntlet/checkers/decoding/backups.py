@@ -41,7 +41,7 @@ def contents(file: bytes) -> dict[str, Any] | None:
         return None
     try:
         return _read(file)
-    except (StructError, LookupError, RecursionError, ValueError):
+    except StructError, LookupError, RecursionError, ValueError:
         return {"damaged": True}
 
 

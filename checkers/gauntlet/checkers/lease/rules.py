@@ -28,7 +28,7 @@ from dataclasses import replace
 from functools import partial
 from itertools import accumulate, pairwise
 from operator import is_
-from typing import Any, NamedTuple, TypeVar, cast
+from typing import Any, NamedTuple, cast
 
 from gauntlet.checkers.codes import Code
 from gauntlet.checkers.environment.windows import Span, Windows
@@ -50,10 +50,9 @@ from porcupine.history import Operation
 
 SECOND = 1_000_000_000
 SESSIONS = ("Lock/Lock", "Election/Campaign", "Election/Proclaim", "Election/Resign")
-Timed = TypeVar("Timed", Observation, Touch)
 
 
-def last_called(items: Sequence[Timed]) -> list[Timed]:
+def last_called[Timed: (Observation, Touch)](items: Sequence[Timed]) -> list[Timed]:
     """Returns, for each prefix of `items` (which are sorted by end time), the item in that prefix with the
     latest call time.
     """

@@ -96,7 +96,11 @@ def _txn(call: c.Txn, expected: Any, got: c.TxnAnswer) -> list[Difference]:
     if len(got.answers) != len(expected.answers):
         return [_difference(Code.TXN_WRONG_RESPONSE_COUNT, len(expected.answers), len(got.answers))]
     branch = call.success if expected.succeeded else call.failure
-    return [found for inner in map(differences, branch, expected.answers, got.answers) for found in inner]
+    return [
+        found
+        for inner in map(differences, branch, expected.answers, got.answers, strict=False)
+        for found in inner
+    ]
 
 
 def _range(evidence: WrongRange, expected: Any) -> Iterator[Difference]:
@@ -207,4 +211,4 @@ def _other(call: Any, expected: Any, got: Any) -> Iterator[tuple[Code, object, o
 
 
 def _same_pairs(one: Sequence[c.KV], other: Sequence[c.KV]) -> bool:
-    return len(one) == len(other) and all(map(agrees, one, other))
+    return len(one) == len(other) and all(map(agrees, one, other, strict=True))

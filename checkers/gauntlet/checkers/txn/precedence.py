@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from heapq import heapify, heappop, heappush
-from typing import Final, Generic, Protocol, TypeVar
+from typing import Final, Protocol
 
 _GAP: Final = 1 << 120  # between two places, which leaves room to move nodes in between
 _NEAR: Final = _GAP >> 20
@@ -16,12 +16,11 @@ class Label(Protocol):
     """Whether the edges with this label are still in the graph. Setting it to False removes them."""
 
 
-L = TypeVar("L", bound=Label)
-Path = list[tuple[int, L]]
+type Path[L: Label] = list[tuple[int, L]]
 """A path through the graph, as a list of (node, label of the edge that leaves the node)."""
 
 
-class Precedence(Generic[L]):
+class Precedence[L: Label]:
     """A directed acyclic graph that maintains a topological order of its nodes as labelled edges are added.
 
     `before[node]` lists the node's predecessors, and the caller fills it before `sort`. `place[node]` is the
@@ -124,7 +123,7 @@ class Precedence(Generic[L]):
         self.moved.update(nodes)
 
 
-def _trace(met: dict[int, tuple[int, L]], node: int, end: int) -> Path[L]:
+def _trace[L: Label](met: dict[int, tuple[int, L]], node: int, end: int) -> Path[L]:
     path: Path[L] = []
     while not path or node != end:
         following, label = met[node]

@@ -119,7 +119,7 @@ def shows(operations: Sequence[Operation], name: str, which: str) -> bool:
     """
     try:
         reading = readings(read_txns(operations)).get(which)
-    except (Unsuitable, ValueError):
+    except Unsuitable, ValueError:
         return False
     if reading is None:
         return False

@@ -5,13 +5,11 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections.abc import Callable, Sequence
 from dataclasses import replace
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from gauntlet.checkers.values.actions import Action, Condition, Part
 from gauntlet.checkers.values.orders import Searcher
 from porcupine import Verdict
-
-T = TypeVar("T")
 
 MOST_ACTIONS: Final = 60_000  # in all searches for one explanation; then what is left stays as it is
 SOURCES_SHOWN: Final = 3
@@ -102,7 +100,7 @@ def sources(condition: Condition, observer: Action, writers: Sequence[Action]) -
     return sorted(meeting, key=lambda writer: (writer.returned is not None, writer.called))[-SOURCES_SHOWN:]
 
 
-def _needed(items: Sequence[T], suffice: Callable[[Sequence[T]], bool]) -> list[T]:
+def _needed[T](items: Sequence[T], suffice: Callable[[Sequence[T]], bool]) -> list[T]:
     """Returns a small subset of `items` for which `suffice` still returns True.
 
     It tries to remove ever smaller chunks, starting from the front.

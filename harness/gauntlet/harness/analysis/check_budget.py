@@ -10,11 +10,8 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from types import FrameType
-from typing import TypeVar
 
 from gauntlet.checkers.run import Run
-
-T = TypeVar("T")
 
 _SOON = 0.01  # seconds until an alarm that is overdue; 0 would turn it off
 
@@ -30,7 +27,7 @@ class _OutOfTime(BaseException):
     """
 
 
-def _within(seconds: float, work: Callable[[], T]) -> T | None:
+def _within[T](seconds: float, work: Callable[[], T]) -> T | None:
     """Returns the result of `work()`, or None if the call timed out and was interrupted.
 
     The timeout is a little longer than `seconds`, because a search watches the clock itself and needs time to

@@ -214,7 +214,7 @@ def _read_drift(log: Path | None) -> _Drift:
         return _Drift()
     try:
         return msgspec.json.decode(log.with_name(SIMULATION).read_bytes(), type=_Drift)
-    except (OSError, msgspec.DecodeError):
+    except OSError, msgspec.DecodeError:
         return _Drift()
 
 
@@ -271,7 +271,7 @@ def _read(logs: Logs, name: str, path: Path, zero: datetime, clock: _Clock) -> N
             continue
         try:
             since = datetime.fromisoformat(line.time) - zero
-        except (ValueError, TypeError):  # no time, or one without a zone
+        except ValueError, TypeError:  # no time, or one without a zone
             continue
         if name not in logs.names.values() and (own := _ID.search(line.text)):
             logs.names[own[1]] = name

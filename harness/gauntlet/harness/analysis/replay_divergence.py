@@ -63,7 +63,7 @@ def _first_difference(original: Path, replay: Path) -> Iterator[str]:
         both = (filter(None, map(str.strip, read_lines(path))) for path in (original, replay))
         for number, pair in enumerate(zip_longest(*both, fillvalue="(nothing)"), 1):
             if pair[0] != pair[1]:
-                same = sum(1 for _ in takewhile(bool, map(eq, *pair)))
+                same = sum(1 for _ in takewhile(bool, map(eq, *pair, strict=False)))
                 begin = max(0, same - _CONTEXT)
                 ellipsis = "..." if begin else ""
                 yield f"{replay.name}, line {number}:"

@@ -201,7 +201,10 @@ class Visit:
             figures.pop("memory", None)
         if self._takes_turns:  # Then it is done in the turns of others, and not after the load.
             figures.pop("deferred", None)
-        durations = [self._progress.seconds, *map(duration_of, self._companions, self._loads_beside)]
+        durations = [
+            self._progress.seconds,
+            *map(duration_of, self._companions, self._loads_beside, strict=False),
+        ]
         if seconds := max(filter(None, durations), default=None):
             figures["seconds"] = seconds
         if not is_quiet:

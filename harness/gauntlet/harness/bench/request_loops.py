@@ -42,7 +42,7 @@ NOT_SENT: Final = "not sent: too many under way"
 NO_RESPONSE: Final = "no answer"
 
 Answer = bytes | RpcError
-Operation = Generator[tuple[str, bytes], bytes, None]
+Operation = Generator[tuple[str, bytes], bytes]
 """A generator that yields (gRPC path, request) pairs and is sent each response. An RPC error ends it."""
 
 

@@ -127,7 +127,7 @@ def process_cost(pid: int | None) -> Cost | None:
     for process in process_tree(pid):
         try:
             costs.append(_single_cost(process))
-        except (psutil.Error, OSError):
+        except psutil.Error, OSError:
             if process_state(process.pid) not in (None, "Z"):
                 return None
     return Cost.sum(costs) if costs else None

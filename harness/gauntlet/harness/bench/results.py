@@ -145,7 +145,7 @@ class Sample:
         """The number of latencies in the sample's histogram, or 0 if that cannot be decoded."""
         try:
             return histogram(self.latencies).get_total_count()
-        except (ValueError, zlib.error, StructError):
+        except ValueError, zlib.error, StructError:
             return 0
 
     def to_json(self) -> dict[str, Any]:

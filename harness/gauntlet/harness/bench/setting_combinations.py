@@ -265,7 +265,7 @@ def version_of(load: str) -> str:
         return str((BUILT_IN.get(load) or TIMED[load]).version)
     try:
         return f"{zlib.crc32(''.join(map(inspect.getsource, find(load))).encode()):08x}"
-    except (OSError, TypeError):  # it has no source
+    except OSError, TypeError:  # it has no source
         return "1"
 
 

@@ -110,7 +110,7 @@ async def find_leader(members: Sequence[Member], dialer: Dialer) -> Member:
             async with AsyncExitStack() as stack, asyncio.timeout(STATUS_SECONDS):
                 to = await dialer.connect(stack, member.direct, member.tls)
                 status = pb.StatusResponse.FromString(await to.unary(STATUS, b""))
-        except (RpcError, TimeoutError):
+        except RpcError, TimeoutError:
             continue
         if status.leader == status.header.member_id:
             return member

@@ -11,7 +11,6 @@ from typing import Any
 from gauntlet.harness.cli import completion
 from gauntlet.harness.cli.click_classes import option
 from gauntlet.harness.cli.option_types import Duration
-from gauntlet.harness.cli.settings import F as F
 from gauntlet.harness.plan import DEFAULT, MUTANTS, Plan
 from gauntlet.harness.settings.external_limits import Terms
 from gauntlet.harness.settings.option_declaration import CLUSTER, HEADINGS, LOAD, OUTPUT
@@ -45,7 +44,9 @@ result_as_json = output(
 )
 
 
-def plan_options(*names: str, defaults: Plan | None = DEFAULT, **overrides: Any) -> Callable[[F], F]:
+def plan_options[F: Callable[..., Any]](
+    *names: str, defaults: Plan | None = DEFAULT, **overrides: Any
+) -> Callable[[F], F]:
     """Returns a decorator that gives a command the options for these fields of a run's plan.
 
     Without `defaults`, an option that is not given is None, False or empty. `overrides` are passed to

@@ -5,7 +5,7 @@ from __future__ import annotations
 import sys
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import click
 from click.core import ParameterSource
@@ -29,8 +29,6 @@ from gauntlet.harness.settings.pyproject_table import Config, path_from, read_co
 from gauntlet.harness.settings.resolve import EXCLUDED, Resolved, Setting, Source, resolve
 from gauntlet.harness.settings.target_spec import TargetSpec
 
-F = TypeVar("F", bound=Callable[..., Any])
-
 _LAYERS: Final = "gauntlet.layers"  # keys of a context's `meta`
 _RESOLVED: Final = "gauntlet.resolved"
 # A typed option, and the project's settings that it replaces although a plan could have both.
@@ -42,7 +40,7 @@ _REPLACES: Final = {
 }
 
 
-def no_config(reads_all: bool = False) -> Callable[[F], F]:
+def no_config[F: Callable[..., Any]](reads_all: bool = False) -> Callable[[F], F]:
     """Returns a decorator that makes a command read [tool.gauntlet], and adds `--no-config` to prevent that.
 
     The command reads only the settings of the project's store, or with `reads_all` the whole table.

@@ -38,7 +38,7 @@ class Room:
 
     async def measure(self) -> int:
         """Returns how many bytes may still be written to the cluster, going by its fullest member."""
-        return min(await asyncio.gather(*map(self._of, self._members, self._session.clients)))
+        return min(await asyncio.gather(*map(self._of, self._members, self._session.clients, strict=False)))
 
     async def require(self) -> int:
         """Returns how many bytes may still be written to the cluster.

@@ -216,7 +216,7 @@ class Arena:
             if self._pages and not self.whole:
                 try:
                     await http1.request(member.direct, "GET", "/version", timeout=3.0, tls=member.tls)
-                except (OSError, ValueError):
+                except OSError, ValueError:
                     self._pages = False
         return self._pages
 
@@ -245,7 +245,7 @@ class Arena:
         name, address = next(iter(place.addresses.items()))
         try:
             return (await http1.request(address, "GET", "/v2/members", tls=place.tls.get(name))).status != 404
-        except (OSError, ValueError):
+        except OSError, ValueError:
             return await self.has_pages()  # if so, the case tells what is wrong
 
     async def after(self, needs: Needs, place: Place) -> str:

@@ -41,7 +41,7 @@ async def written_since(client: EtcdClient, prefix: bytes, base: int) -> bool:
                 if response is None or response.canceled:
                     return False
                 own.update(event.kv.mod_revision for event in response.events)
-    except (RpcError, TimeoutError):
+    except RpcError, TimeoutError:
         return False
     return not own.issuperset(range(base + 1, last))
 
@@ -58,5 +58,5 @@ async def written_while_idle(client: EtcdClient, prefix: bytes, seconds: float) 
                 await asyncio.sleep(_LOOK_AGAIN)
                 if (await client.get(prefix)).header.revision > first:
                     return True
-    except (RpcError, TimeoutError):
+    except RpcError, TimeoutError:
         return False

@@ -55,7 +55,7 @@ async def play(
                 await FinalChecks(live, nemesis).run()
         except MembersDiffer:
             pass
-        except (Stopped, asyncio.CancelledError):
+        except Stopped, asyncio.CancelledError:
             epochs.seal_all(INTERRUPTED)
             raise
         except Exception as error:

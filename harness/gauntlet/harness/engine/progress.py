@@ -7,7 +7,7 @@ import sys
 from collections.abc import Callable, Coroutine, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from gauntlet.harness.engine.recorder import Counts, RunClock
 from gauntlet.harness.plan import Plan
@@ -15,8 +15,6 @@ from gauntlet.harness.tools.cancel_safe_asyncio import ended
 
 if TYPE_CHECKING:
     from gauntlet.harness.transport.tls import Tls
-
-T = TypeVar("T")
 
 
 LOAD = "load"  # the phase with clients and faults
@@ -112,7 +110,7 @@ class Stop:
     async def wait(self) -> None:
         await self._event.wait()
 
-    async def unless(self, work: Coroutine[Any, Any, T]) -> T:
+    async def unless[T](self, work: Coroutine[Any, Any, T]) -> T:
         """Awaits `work` and returns its result. If a stop is requested first, cancels it and raises
         Stopped.
         """

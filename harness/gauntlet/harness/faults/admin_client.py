@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Collection
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 from gauntlet.api.errors import RpcError
 from gauntlet.harness.faults.fault import FaultContext, Params, Refused
@@ -13,7 +13,6 @@ from gauntlet.harness.targets.base import Member, NotServing
 if TYPE_CHECKING:
     from gauntlet.workloads.client import Client
 
-T = TypeVar("T")
 
 SECONDS: Final = 40.0  # for a change: it takes a quorum, and one of members five seconds without a break
 REFUSED_SECONDS: Final = 10.0  # twice those five
@@ -87,7 +86,7 @@ class Administrator:
     async def id_of(self, member: str) -> int:
         return int((await self.ask("Maintenance/Status", member)).header.member_id)
 
-    async def until_done(
+    async def until_done[T](
         self, change: Callable[[], Awaitable[T]], otherwise: str, seconds: float = SECONDS
     ) -> T:
         """Retries `change` while it raises RpcError or NotYet, and returns its result. It must be idempotent.

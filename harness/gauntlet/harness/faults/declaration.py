@@ -11,9 +11,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, field, replace
 from enum import Enum, auto
-from typing import Any, Final, TypeVar
-
-Kind = TypeVar("Kind", bound=type)
+from typing import Any, Final
 
 NO_LINKS: Final = "links: the command has no {cluster}, {advertised} or {link:HOST:PORT}"
 _ATTRIBUTE: Final = "_gauntlet_declaration"
@@ -106,7 +104,7 @@ def declaration_of(kind: type) -> Declaration:
     return getattr(kind, _ATTRIBUTE, None) or Declaration()
 
 
-def declares(**fields: Any) -> Callable[[Kind], Kind]:
+def declares[Kind: type](**fields: Any) -> Callable[[Kind], Kind]:
     """Returns a class decorator that sets these fields of the fault's `Declaration`."""
 
     def declare(kind: Kind) -> Kind:

@@ -26,7 +26,7 @@ from collections.abc import Awaitable, Callable, Collection, Coroutine, Iterable
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from random import Random
-from typing import TYPE_CHECKING, Any, ClassVar, Final, TypeVar
+from typing import TYPE_CHECKING, Any, ClassVar, Final
 
 from gauntlet.api.errors import RpcError
 from gauntlet.checkers.environment.effects import Effect
@@ -54,7 +54,6 @@ MEMBERS: Final = "members"
 USERS: Final = "users"
 APPLICATION: Final = "application"  # a capability of runs that wrap a command
 
-T = TypeVar("T")
 Causes = tuple[Effect, ...] | None
 Params = Mapping[str, Any]  # JSON values only; drawn by the plan, recorded as they are
 AwaitQuorum = Callable[["Fault", Collection["Fault"], bool], Coroutine[Any, Any, None]]
@@ -69,7 +68,7 @@ class Refused(Exception):
     """Raised by a fault that cannot be injected, with the reason in one line."""
 
 
-def as_meant(fault: T) -> T:
+def as_meant[T](fault: T) -> T:
     """Returns a view of a fault or its class that hides users' attributes whose names clash with Gauntlet's.
 
     See `porcupine.subclasses`.

@@ -19,7 +19,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Mapping
 from dataclasses import replace
-from typing import Final, TypeVar
+from typing import Final
 
 from gauntlet.harness.faults.kinds.follower_snapshot_catchup import SnapshotRecovery
 from gauntlet.harness.faults.planning.breakpoint_episode import FOLLOWER, LEADER, Episode
@@ -28,8 +28,6 @@ from gauntlet.harness.hunt.stimuli_reaching_patch import Steering
 from gauntlet.harness.hunt.stimuli_reaching_sites import Place, affordable
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.targets.instrumented_etcd.changed_code import Distance
-
-Key = TypeVar("Key")
 
 SNAPSHOT: Final = SnapshotRecovery.name()
 SHARES: Final = {
@@ -146,7 +144,7 @@ class SteeredAim(Aim):
     def _at_any_role(self, stimulus: str) -> Episode:
         return Episode(stimulus, self.random.choice(self.routes.roles))
 
-    def _one_of(self, weights: Mapping[Key, float]) -> Key:
+    def _one_of[Key](self, weights: Mapping[Key, float]) -> Key:
         return self.random.choices(list(weights), list(weights.values()))[0]
 
     def _weigh_stimuli(self) -> dict[str, float]:

@@ -114,7 +114,7 @@ def _imports(name: Path, source: bytes) -> Iterator[str]:
     """
     try:
         tree = ast.parse(source)
-    except (SyntaxError, ValueError):  # whoever imports the file reports that
+    except SyntaxError, ValueError:  # whoever imports the file reports that
         return
     for node in ast.walk(tree):
         if isinstance(node, ast.Import):

@@ -22,7 +22,7 @@ from collections.abc import Callable
 from contextlib import ExitStack, suppress
 from multiprocessing.connection import Connection
 from pathlib import Path
-from typing import Any, Final, Self, TypeVar
+from typing import Any, Final, Self
 
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.hunt.attempt import Outcome, outcome_of
@@ -36,8 +36,6 @@ from gauntlet.harness.tools.die_with_parent import end_with
 from gauntlet.harness.tools.machine_load import cores
 from gauntlet.harness.tools.safe_python_launch import restore_environment, start_fork_server
 from gauntlet.harness.tools.watchdog import scratch
-
-T = TypeVar("T")
 
 LONGEST: Final = 300.0  # seconds that a run may take beside its load, unless members are slow
 YOUNG_OBJECTS: Final = 50_000  # between two collections; a run keeps most of what it does not free at once
@@ -100,7 +98,7 @@ class Workers:
         )
         return outcome
 
-    async def call(self, seconds: float, function: Callable[..., T], *arguments: object) -> T:
+    async def call[T](self, seconds: float, function: Callable[..., T], *arguments: object) -> T:
         """Calls the function in a new process as soon as a worker is free, and returns its result.
 
         Raises HarnessError if the process gives no result within `seconds`.

@@ -136,7 +136,7 @@ class RunDirectory:
             if not S_ISDIR(path.stat().st_mode):  # since Python 3.14, is_dir hides every error
                 raise RunDirectoryError(f"{path} is not a directory")
             has_plan, has_history = run.plan_file.is_file(), run.history_file.is_file()
-        except (FileNotFoundError, NotADirectoryError):
+        except FileNotFoundError, NotADirectoryError:
             raise RunDirectoryError(f"{path} does not exist") from None
         except OSError as error:
             raise RunDirectoryError(f"cannot read {path}: {error.strerror}") from error

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from enum import StrEnum
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from gauntlet.checkers.by_property import restricted
 from gauntlet.checkers.facts import Facts
@@ -19,8 +19,6 @@ from gauntlet.harness.records.property_results import PropertyResult, unrequired
 from gauntlet.harness.records.rundir import EPOCH_OF, RunDirectory, RunDirectoryError
 from msgspec import Struct, ValidationError, convert, field, to_builtins
 from porcupine.search import Verdict
-
-T = TypeVar("T")
 
 
 class Evidence(Struct):
@@ -736,7 +734,7 @@ def results_of(run: RunDirectory) -> Results | None:
     return _typed(run.read_results(), Results, run.results_file) if run.results_file.exists() else None
 
 
-def _typed(value: object, kind: type[T], path: Path) -> T:
+def _typed[T](value: object, kind: type[T], path: Path) -> T:
     try:
         return convert(value, kind, str_keys=True)
     except ValidationError as error:

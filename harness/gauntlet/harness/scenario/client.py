@@ -8,7 +8,7 @@ import asyncio
 from collections import deque
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 from gauntlet.api.errors import COMPACTED, NO_LEADER, Code, RpcError
 from gauntlet.api.messages import etcdserverpb as pb
@@ -16,14 +16,12 @@ from gauntlet.api.messages import mvccpb, services
 from gauntlet.checkers.etcd.requests import overlap
 from gauntlet.harness.errors import ScenarioError, unknown
 from gauntlet.harness.scenario.client_pool import Identity
-from gauntlet.harness.scenario.sync_and_async import Mode, Verbs, verb
+from gauntlet.harness.scenario.sync_and_async import Verbs, verb
 from gauntlet.harness.scenario.underlying_run import WAIT_SECONDS, Session
 from gauntlet.harness.settings.external_limits import DISPOSABLE
 from gauntlet.harness.tools.cancel_safe_asyncio import ended
 from gauntlet.workloads.client import ALL, PATHS, Avoided, Client, Data, data
 from google.protobuf.message import Message
-
-T = TypeVar("T")
 
 _RETRY_SECONDS: Final = 0.2  # after a renewal that has failed
 _CHECKS_OF_CONTENTS: Final = frozenset(
@@ -40,7 +38,7 @@ class Event(NamedTuple):
     revision: int
 
 
-class RecordedClient(Verbs[Mode]):
+class RecordedClient[Mode](Verbs[Mode]):
     """A client whose calls are recorded and checked. Each call is one attempt, and raises `RpcError` if it
     fails. Keys and values may be text or bytes, and come back as text. `call` gives etcd's own responses."""
 
@@ -58,7 +56,7 @@ class RecordedClient(Verbs[Mode]):
         self._identity = Identity(member, user, password, name, require_leader)
         self._timeout = timeout
 
-    async def _ask(self, ask: Callable[[Client], Awaitable[T]]) -> T:
+    async def _ask[T](self, ask: Callable[[Client], Awaitable[T]]) -> T:
         try:
             return await self._session.callers.call(self._identity, self._timeout, ask)
         except Avoided as error:
@@ -143,7 +141,7 @@ class RecordedClient(Verbs[Mode]):
                 ):
                     return
                 pause = interval
-            except (RpcError, TimeoutError, ScenarioError):  # the last, while no member has the role
+            except RpcError, TimeoutError, ScenarioError:  # the last, while no member has the role
                 pause = _RETRY_SECONDS
 
     @verb
@@ -187,7 +185,7 @@ class RecordedClient(Verbs[Mode]):
         return await self._send(rpc, _request(services[PATHS[rpc]].request, fields))
 
 
-class Watch(Verbs[Mode]):
+class Watch[Mode](Verbs[Mode]):
     """A watch that stays with its member, and resumes there after a lost connection."""
 
     def __init__(self, session: Session, client: Client, keys: tuple[bytes, bytes], start: int) -> None:

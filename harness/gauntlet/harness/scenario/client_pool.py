@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from gauntlet.api.errors import INVALID_AUTH_TOKEN, RpcError
 from gauntlet.harness.engine.live_run import LiveRun
@@ -13,8 +13,6 @@ from gauntlet.harness.scenario.member_choice import PATIENT_SECONDS, MemberChoic
 from gauntlet.harness.scenario.named_clients import NamedClients
 from gauntlet.harness.targets.current_members import member_or_spare
 from gauntlet.workloads.client import Client
-
-T = TypeVar("T")
 
 
 class Identity(NamedTuple):
@@ -75,7 +73,7 @@ class Callers:
         finally:
             idle.append(client)
 
-    async def call(
+    async def call[T](
         self, identity: Identity, timeout: float | None, ask: Callable[[Client], Awaitable[T]]
     ) -> T:
         """Calls `ask` with a client for this identity, and returns its result.

@@ -16,21 +16,19 @@ import threading
 from collections.abc import Coroutine
 from concurrent.futures import FIRST_COMPLETED, Future, wait
 from contextlib import ExitStack
-from typing import Any, Protocol, TypeVar, cast
+from typing import Any, Protocol, cast
 
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.targets import Target
 from gauntlet.harness.tools.nestable_event_loop import Runner
 from gauntlet.harness.tools.signal_handler_exceptions import cancelled_by_signal_errors
 
-T = TypeVar("T")
-
 
 class Driver(Protocol):
-    def call(self, work: Coroutine[Any, Any, T]) -> T:
+    def call[T](self, work: Coroutine[Any, Any, T]) -> T:
         """Runs the coroutine in the run's event loop, blocks until it is done, and returns its result."""
 
-    async def acall(self, work: Coroutine[Any, Any, T]) -> T:
+    async def acall[T](self, work: Coroutine[Any, Any, T]) -> T:
         """Runs the coroutine in the run's event loop, and awaits its result without blocking the caller's
         loop.
         """
@@ -66,14 +64,14 @@ class Beside:
             self._loop = turning.result()
             self._stack = stack.pop_all()
 
-    def call(self, work: Coroutine[Any, Any, T]) -> T:
+    def call[T](self, work: Coroutine[Any, Any, T]) -> T:
         result = asyncio.run_coroutine_threadsafe(work, self._loop)
         try:
             return result.result()
         finally:
             result.cancel()  # a signal may have ended the wait
 
-    async def acall(self, work: Coroutine[Any, Any, T]) -> T:
+    async def acall[T](self, work: Coroutine[Any, Any, T]) -> T:
         return await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(work, self._loop))
 
     def close(self) -> None:
@@ -87,11 +85,11 @@ class InTurns:
         self._runner = runner
         self._turn = threading.Lock()  # a test may have threads of its own
 
-    def call(self, work: Coroutine[Any, Any, T]) -> T:
+    def call[T](self, work: Coroutine[Any, Any, T]) -> T:
         with self._turn:
             return self._runner.run(work)
 
-    async def acall(self, work: Coroutine[Any, Any, T]) -> T:
+    async def acall[T](self, work: Coroutine[Any, Any, T]) -> T:
         return self.call(work)
 
     def close(self) -> None:
@@ -122,11 +120,11 @@ class Shared:
     async def _take_time_back(self) -> None:
         self._target.move_time_here()
 
-    def call(self, work: Coroutine[Any, Any, T]) -> T:
+    def call[T](self, work: Coroutine[Any, Any, T]) -> T:
         work.close()
         raise HarnessError("the simulated cluster runs in this test's event loop: use `await` and `acall`")
 
-    async def acall(self, work: Coroutine[Any, Any, T]) -> T:
+    async def acall[T](self, work: Coroutine[Any, Any, T]) -> T:
         return await work
 
     def close(self) -> None:

@@ -12,7 +12,7 @@ from gauntlet.harness.faults.fault import Fault, Refused
 from gauntlet.harness.faults.kinds.failpoint_arming import Failpoint
 from gauntlet.harness.faults.kinds.process import until_it_serves
 from gauntlet.harness.faults.planning.resolve_requested_fault import FaultRequest
-from gauntlet.harness.scenario.sync_and_async import Mode, Verbs, verb
+from gauntlet.harness.scenario.sync_and_async import Verbs, verb
 from gauntlet.harness.scenario.underlying_run import Session
 from gauntlet.harness.targets.deadlines import deadlines_of
 
@@ -105,7 +105,7 @@ class FaultBlock:
             await self.__session.perform("fault", self._end)
 
 
-class FailpointBlock(FaultBlock, Verbs[Mode]):
+class FailpointBlock[Mode](FaultBlock, Verbs[Mode]):
     """A `FaultBlock` in which a failpoint is armed."""
 
     def __init__(self, session: Session, choose: Callable[[], Awaitable[FaultRequest]]) -> None:

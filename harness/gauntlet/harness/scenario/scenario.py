@@ -10,7 +10,7 @@ from functools import partial
 from itertools import count
 from pathlib import Path
 from random import Random
-from typing import Any, Final, Protocol, TypeVar, cast, overload
+from typing import Any, Final, Protocol, cast, overload
 
 from gauntlet.api.errors import RpcError
 from gauntlet.harness.engine.load.application import Application
@@ -28,15 +28,13 @@ from gauntlet.harness.scenario.event_loop_bridge import Driver
 from gauntlet.harness.scenario.fault_arguments_to_request import choose_failpoint, choose_fault, choose_toxic
 from gauntlet.harness.scenario.fault_context_manager import FailpointBlock, FaultBlock
 from gauntlet.harness.scenario.member_choice import check_name
-from gauntlet.harness.scenario.sync_and_async import Async, Mode, Sync, Verbs, verb
+from gauntlet.harness.scenario.sync_and_async import Async, Sync, Verbs, verb
 from gauntlet.harness.scenario.underlying_run import WAIT_SECONDS, Session
 from gauntlet.harness.targets import Member, Target
 from gauntlet.harness.targets.current_members import member_or_spare
 from gauntlet.harness.targets.local.member import LocalMember
 from gauntlet.harness.tools.cancel_safe_asyncio import shielded
 from porcupine.search import Verdict
-
-T = TypeVar("T")
 
 _INTERVAL: Final = 0.1  # seconds between two looks at a condition
 
@@ -65,7 +63,7 @@ class Host(Protocol):
         """Opens the debugger where the error was raised, if the user has asked for that."""
 
 
-class Scenario(Verbs[Mode]):
+class Scenario[Mode](Verbs[Mode]):
     """A cluster that the test breaks and uses step by step, for the time of a `with` or `async with` block.
 
     Everything is recorded. At the end of the block the history is checked, and `RunFailed` is raised unless
@@ -331,15 +329,15 @@ class Scenario(Verbs[Mode]):
         return self._session.now()
 
     @overload
-    def wait_until(self: Scenario[Sync], condition: Callable[[], T], *, timeout: float = ...) -> T: ...
+    def wait_until[T](self: Scenario[Sync], condition: Callable[[], T], *, timeout: float = ...) -> T: ...
 
     @overload
-    def wait_until(
+    def wait_until[T](
         self: Scenario[Async], condition: Callable[[], Awaitable[T]], *, timeout: float = ...
     ) -> Coroutine[Any, Any, T]: ...
 
     @overload
-    def wait_until(
+    def wait_until[T](
         self: Scenario[Async], condition: Callable[[], T], *, timeout: float = ...
     ) -> Coroutine[Any, Any, T]: ...
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Coroutine
 from functools import update_wrapper, wraps
-from typing import Any, Concatenate, Generic, ParamSpec, Self, TypeVar, overload
+from typing import Any, Concatenate, Self, overload
 
 from gauntlet.harness.errors import ScenarioError
 from gauntlet.harness.scenario.underlying_run import Session
@@ -22,12 +22,7 @@ class Async:
     """The mode of a scenario that was entered by `async with`."""
 
 
-Mode = TypeVar("Mode")
-P = ParamSpec("P")
-R = TypeVar("R")
-
-
-class Verbs(Generic[Mode]):
+class Verbs[Mode]:
     """The base of classes with `@verb` methods, which block in a plain test and are awaited in an async
     one.
     """
@@ -42,7 +37,7 @@ class Verbs(Generic[Mode]):
         return self._opened
 
 
-class verb(Generic[P, R]):
+class verb[**P, R]:
     def __init__(self, method: Callable[Concatenate[Any, P], Coroutine[Any, Any, R]]) -> None:
         self._method = method
         # The stubs ask for a callable wrapper, but only attributes such as the docstring are copied to it.

@@ -11,7 +11,7 @@ import inspect
 import os
 import threading
 from collections.abc import Callable, Coroutine
-from typing import Any, Final, Generic, NamedTuple, TypeVar, cast
+from typing import Any, Final, NamedTuple, cast
 from weakref import WeakSet
 
 from gauntlet.api.errors import Code, RpcError
@@ -32,13 +32,11 @@ from gauntlet.harness.targets import Target
 from gauntlet.harness.targets.current_members import without_members_down
 from gauntlet.harness.tools.cancel_safe_asyncio import ended, raise_errors
 
-T = TypeVar("T")
-
 WAIT_SECONDS: Final = 30.0
 _FIRST_CALL: Final = 0.1  # seconds for a thread or task that the test has just started
 
 
-class _Outcome(NamedTuple, Generic[T]):
+class _Outcome[T](NamedTuple):
     value: T | None = None
     error: Exception | None = None
 
@@ -94,7 +92,7 @@ class Session:
 
     # From the test to the run.
 
-    def perform(self, name: str, work: Callable[[], Coroutine[Any, Any, T]]) -> Any:
+    def perform[T](self, name: str, work: Callable[[], Coroutine[Any, Any, T]]) -> Any:
         """Runs one step of the test on the run's event loop, and returns its result.
 
         In an async scenario, returns a coroutine that does so.
@@ -114,11 +112,11 @@ class Session:
             raise
         return _unpacked(outcome)
 
-    async def _perform_later(self, work: Callable[[], Coroutine[Any, Any, T]]) -> T:
+    async def _perform_later[T](self, work: Callable[[], Coroutine[Any, Any, T]]) -> T:
         __tracebackhide__ = True
         return _unpacked(await self.driver.acall(self._outcome_of(work)))
 
-    async def _outcome_of(self, work: Callable[[], Coroutine[Any, Any, T]]) -> _Outcome[T]:
+    async def _outcome_of[T](self, work: Callable[[], Coroutine[Any, Any, T]]) -> _Outcome[T]:
         """Runs `work` and returns its result or its exception, without raising.
 
         That lets the caller distinguish an error of the step from an exception that interrupts the wait.
@@ -129,7 +127,7 @@ class Session:
         except Exception as error:  # `_unpacked` raises it again on the test's side
             return _Outcome(error=error)
 
-    async def see_through(self, change: Coroutine[Any, Any, T]) -> T:
+    async def see_through[T](self, change: Coroutine[Any, Any, T]) -> T:
         """Runs a change of the cluster, such as a restart, shielded from cancellation, and returns its
         result.
 
@@ -157,7 +155,7 @@ class Session:
             abandoned, self._abandoned = self._abandoned, []
             raise_errors(abandoned)
 
-    def expect_await(self, name: str, pending: Coroutine[Any, Any, T]) -> Coroutine[Any, Any, T]:
+    def expect_await[T](self, name: str, pending: Coroutine[Any, Any, T]) -> Coroutine[Any, Any, T]:
         """Remembers the coroutine of the test step `name`, so that a forgotten `await` can be reported later.
 
         Returns `pending` unchanged.
@@ -340,7 +338,7 @@ def _is_new(pending: Coroutine[Any, Any, Any]) -> bool:
     return inspect.getcoroutinestate(pending) == inspect.CORO_CREATED
 
 
-def _unpacked(outcome: _Outcome[T]) -> T:
+def _unpacked[T](outcome: _Outcome[T]) -> T:
     """Returns the value of a step's outcome, or raises its error.
 
     The traceback of an expected error ends in the test, because the frames below it explain nothing.

@@ -20,13 +20,11 @@ from collections import deque
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from gauntlet.api.go_text import parse_bool, parse_duration
 from gauntlet.harness.settings.target_spec import Kind, TargetSpec
 from gauntlet.harness.settings.validators import for_member
-
-T = TypeVar("T")
 
 DEAD_STREAM_SECONDS: Final = 35
 """How long etcd takes to replace a stream to a silent peer: its first keep-alive probe comes after 30 s."""
@@ -104,7 +102,7 @@ class MemberSettings:
         """Returns whether the member compacts its store by itself."""
         return self._read("auto-compaction-retention", _is_a_retention, default)
 
-    def _read(self, setting: str, parse: Callable[[str], T], default: T | None) -> T | None:
+    def _read[T](self, setting: str, parse: Callable[[str], T], default: T | None) -> T | None:
         if self.unreadable:
             return None
         if setting not in self.values:
@@ -317,7 +315,7 @@ def _read_config_file(path: Path) -> dict[str, str] | None:
         if not path.is_file() and path != Path(os.devnull):
             return None
         document = yaml.safe_load(path.read_bytes()) or {}
-    except (OSError, ValueError, RecursionError, yaml.YAMLError):
+    except OSError, ValueError, RecursionError, yaml.YAMLError:
         return None
     if not isinstance(document, dict):
         return None

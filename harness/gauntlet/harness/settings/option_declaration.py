@@ -9,9 +9,7 @@ import shlex
 from collections.abc import Callable, Sequence
 from dataclasses import field
 from enum import Enum, auto
-from typing import Any, Final, NamedTuple, TypeVar
-
-T = TypeVar("T")
+from typing import Any, Final, NamedTuple
 
 # The headings of the help, in their order.
 CLUSTER: Final = "Cluster"
@@ -155,7 +153,7 @@ class Option(NamedTuple):
         return [flag, str(value)]
 
 
-def option(default: T, scope: Scope, usage: str, help: str, heading: str = "", **details: Any) -> T:
+def option[T](default: T, scope: Scope, usage: str, help: str, heading: str = "", **details: Any) -> T:
     """Declares a field of `Options`. The arguments are those of `Option`."""
     declared = Option(default, scope, usage, help, heading or _USUAL_HEADING[scope], **details)
     return field(default=default, metadata={"option": declared})
@@ -197,7 +195,7 @@ def _boolean(text: str) -> bool:
     return word in _TRUE
 
 
-def _convert(convert: Callable[[str], T], text: str, expected: str) -> T:
+def _convert[T](convert: Callable[[str], T], text: str, expected: str) -> T:
     try:
         return convert(text)
     except ValueError:

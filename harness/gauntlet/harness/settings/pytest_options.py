@@ -134,7 +134,7 @@ def ini_value(config: pytest.Config, name: str) -> Any:
         return None
     try:
         return config.getini(ini_name(name)) or None
-    except (TypeError, pytest.UsageError):
+    except TypeError, pytest.UsageError:
         # pytest 9 refuses a number or a list in its native TOML, where a setting is declared as text.
         from gauntlet.harness.settings.project import pytest_settings
 

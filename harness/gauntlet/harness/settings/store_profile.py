@@ -18,15 +18,13 @@ from __future__ import annotations
 import json
 from dataclasses import replace
 from pathlib import Path
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 import msgspec
 from gauntlet.checkers.traits import MEANINGS, Trait
 from gauntlet.harness.errors import unknown
 from gauntlet.harness.settings.options import Options
 from gauntlet.harness.settings.pyproject_table import ConfigError, read_toml
-
-AnyOptions = TypeVar("AnyOptions", bound=Options)
 
 
 class Api(NamedTuple):
@@ -85,7 +83,7 @@ class Profile(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         """
         return rpc in self.lacks or rpc in APIS[self.api].unused
 
-    def applied_to(self, plan: AnyOptions) -> AnyOptions:
+    def applied_to[AnyOptions: Options](self, plan: AnyOptions) -> AnyOptions:
         workload = self.workload if plan.workload == Options().workload else ""
         known = tuple(dict.fromkeys((*plan.known, *self.known)))
         return replace(plan, known=known, workload=workload or plan.workload)

@@ -96,7 +96,7 @@ async def health_by_http(get: Get) -> Health | None:
         if b"NOSPACE" in response.body:
             response = await get(page := "/health?exclude=NOSPACE")
         body = json.loads(response.body)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None
     if not isinstance(body, dict) or "health" not in body:
         return None

@@ -33,7 +33,7 @@ import time
 from collections.abc import Awaitable, Callable, Collection, Coroutine, Iterable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field, replace
-from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, TypeVar
+from typing import TYPE_CHECKING, Any, Concatenate
 
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.targets.network.peer_switchboard_client import LinkCount, SwitchboardClient
@@ -54,8 +54,6 @@ from gauntlet.harness.transport.tls import Tls
 if TYPE_CHECKING:
     from gauntlet.harness.targets.member import Member
 
-P = ParamSpec("P")
-R = TypeVar("R")
 
 CLIENT, PEER, BACKEND = "client", "peer", "backend"
 REPLACING = "Toxiproxy does not respond; replacing it, which cuts all its connections"
@@ -118,7 +116,7 @@ class Replacement:
     reason: str
 
 
-def _job(
+def _job[**P, R](
     method: Callable[Concatenate[Links, P], R],
 ) -> Callable[Concatenate[Links, P], Coroutine[Any, Any, R]]:
     """Makes a blocking method of `Links` a coroutine that runs on the links' worker thread.
@@ -342,7 +340,7 @@ class Links:
 
     # A server that hangs.
 
-    def _apply(self, change: Callable[P, object], /, *args: P.args, **kwargs: P.kwargs) -> None:
+    def _apply[**P](self, change: Callable[P, object], /, *args: P.args, **kwargs: P.kwargs) -> None:
         """Calls `change`, a request that alters a Toxiproxy proxy, and replaces the server if it hangs.
 
         The caller must already have recorded the change among the links' blocks and toxics (`_held`). The new
@@ -354,7 +352,7 @@ class Links:
         except ToxiproxyHung as hang:
             self._replace_server(hang)
 
-    def _request(self, request: Callable[P, R], /, *args: P.args, **kwargs: P.kwargs) -> R:
+    def _request[**P, R](self, request: Callable[P, R], /, *args: P.args, **kwargs: P.kwargs) -> R:
         """Sends Toxiproxy a request that changes no toxic. If the server hangs, replaces it and retries."""
         self._require_server()
         try:
@@ -438,7 +436,7 @@ class Links:
                 problems.append(f"{name} has {', '.join(toxic.name for toxic in state.toxics)}")
         return problems
 
-    async def _carry_out(self, job: Callable[[], R]) -> R:
+    async def _carry_out[R](self, job: Callable[[], R]) -> R:
         self._loop = asyncio.get_running_loop()
         return await asyncio.shield(self._loop.run_in_executor(self._thread, job))
 
@@ -507,7 +505,7 @@ async def _ping(link: Link, timeout: float) -> dict[str, Any]:
                 writer.close()
     except TimeoutError:
         return {"result": "stalled"}
-    except (OSError, asyncio.IncompleteReadError, asyncio.LimitOverrunError):
+    except OSError, asyncio.IncompleteReadError, asyncio.LimitOverrunError:
         return {"result": "closed"}
     return {"result": "answered", "bytes": len(response)}
 

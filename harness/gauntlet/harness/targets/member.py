@@ -13,7 +13,7 @@ from email.utils import mktime_tz, parsedate_tz
 from functools import partial
 from http import HTTPStatus
 from pathlib import Path
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from gauntlet.api.errors import RpcError
 from gauntlet.harness.errors import printable
@@ -45,8 +45,6 @@ if TYPE_CHECKING:
     from gauntlet.harness.targets.goroutine_breakpoint import Trap
     from gauntlet.harness.transport.channel import Channel, Dial
 
-Part = TypeVar("Part")
-ProcessPart = TypeVar("ProcessPart", bound=Process)
 
 DIRECT_DIAL_SECONDS = 10.0  # past the links no fault swallows a dial, and a busy machine can make it slow
 _ASK_SECONDS = 3.0
@@ -380,7 +378,7 @@ class Member:
 
         return EtcdClient(address, timeout=timeout, dial=self._gauntlet_dial or dial)
 
-    def __part(self, kind: type[Part]) -> Part:
+    def __part[Part](self, kind: type[Part]) -> Part:
         if (part := find_part(self, kind)) is not None:
             return part
         if kind is FailpointProcess:
@@ -389,20 +387,20 @@ class Member:
             raise TargetError(f"{self.name} is not a process of ours")
         raise TargetError(f"{self.name} does not support this fault: it has no {kind.__name__} part")
 
-    def __living(self, kind: type[ProcessPart]) -> ProcessPart:
+    def __living[ProcessPart: Process](self, kind: type[ProcessPart]) -> ProcessPart:
         process = self.__part(kind)
         if process.pid is None:
             raise TargetError(f"{self.name} is not running")
         return process
 
-    def __stopped(self, kind: type[ProcessPart]) -> ProcessPart:
+    def __stopped[ProcessPart: Process](self, kind: type[ProcessPart]) -> ProcessPart:
         process = self.__part(kind)
         if process.pid is not None:
             raise TargetError(f"{self.name} is running")
         return process
 
 
-def find_part(member: Member, kind: type[Part]) -> Part | None:
+def find_part[Part](member: Member, kind: type[Part]) -> Part | None:
     """Returns the member's process, disk or clock if one is an instance of `kind`, or else None.
 
     A user's subclass may use those attribute names for values or properties of its own, which are ignored.
@@ -454,7 +452,7 @@ async def version_by_http(member: Member) -> str:
     """Returns the version on the member's page /version, or an empty string."""
     try:
         return str(json.loads((await get_page(member, "/version")).body).get("etcdserver", ""))
-    except (OSError, ValueError, AttributeError):
+    except OSError, ValueError, AttributeError:
         return ""
 
 

@@ -330,7 +330,7 @@ def redact(text: str) -> str:
 def redact_arguments(words: Sequence[str]) -> tuple[str, ...]:
     """Returns a command line, or a list of NAME=VALUE, with its secrets redacted, and remembers them."""
     remember_arguments(words)
-    return tuple(map(_redacted_argument, words, _whole_values(words)))
+    return tuple(map(_redacted_argument, words, _whole_values(words), strict=True))
 
 
 def _redacted_argument(word: str, secret: str) -> str:
@@ -346,7 +346,7 @@ def redact_json(value: Any) -> Any:
         }
     if isinstance(value, list | tuple):
         if all(isinstance(item, str) for item in value):
-            return list(map(_redacted_argument, value, _whole_values(value)))
+            return list(map(_redacted_argument, value, _whole_values(value), strict=True))
         return list(map(redact_json, value))
     return redact(value) if isinstance(value, str) else value
 

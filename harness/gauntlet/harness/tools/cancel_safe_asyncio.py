@@ -13,16 +13,14 @@ import threading
 from collections.abc import Callable, Coroutine, Iterable
 from functools import cache
 from multiprocessing.connection import Connection
-from typing import Any, TypeVar
+from typing import Any
 
 from gauntlet.harness.tools.interrupt import answered_by
-
-T = TypeVar("T")
 
 POLL_SECONDS = 0.05
 
 
-async def shielded(work: Coroutine[Any, Any, T]) -> T:
+async def shielded[T](work: Coroutine[Any, Any, T]) -> T:
     """Runs the coroutine to completion, however often the caller is cancelled, and returns its result.
 
     If the caller was cancelled, CancelledError is raised afterwards, with any error of the work as its cause.
@@ -39,7 +37,7 @@ async def shielded(work: Coroutine[Any, Any, T]) -> T:
     return task.result()
 
 
-async def in_thread(work: Callable[[], T]) -> T:
+async def in_thread[T](work: Callable[[], T]) -> T:
     """Runs `work` in a thread and returns its result. If the caller is cancelled, the work gets
     KeyboardInterrupt at its next line of Python, as it would from Ctrl-C in the main thread.
     """
@@ -110,7 +108,7 @@ def raise_errors(tasks: Iterable[asyncio.Future[Any]]) -> None:
             task.result()
 
 
-def run_until_interrupted(
+def run_until_interrupted[T](
     work: Coroutine[Any, Any, T], run: Callable[[Coroutine[Any, Any, T]], T] = asyncio.run
 ) -> T:
     """Runs the coroutine with `run` and returns its result. The first signal cancels it, later ones do not

@@ -14,13 +14,11 @@ from collections.abc import Callable, Coroutine, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor, wait
 from contextlib import ExitStack, contextmanager, nullcontext
 from types import BuiltinFunctionType
-from typing import Any, TypeVar
+from typing import Any
 
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.tools.interrupt import answered_by, interrupted
 from gauntlet.harness.tools.signal_handler_exceptions import cancelled_by_signal_errors
-
-T = TypeVar("T")
 
 
 class Runner:
@@ -35,7 +33,7 @@ class Runner:
         self._loop: asyncio.AbstractEventLoop | None = None
         self._abandoned: Future[None] | None = None  # done once the caller of the thread's job stops waiting
 
-    def run(self, work: Coroutine[Any, Any, T]) -> T:
+    def run[T](self, work: Coroutine[Any, Any, T]) -> T:
         if self._real_time and _clock_is_frozen():
             work.close()
             raise HarnessError(
@@ -44,7 +42,7 @@ class Runner:
             )
         return self.blocking(lambda: self._runner.run(self._cancellable(work)))
 
-    def blocking(self, job: Callable[[], T]) -> T:
+    def blocking[T](self, job: Callable[[], T]) -> T:
         """Calls `job`, a function that may use `run`, and returns its result. If the caller is inside another
         event loop, the job runs in the runner's thread.
         """
@@ -54,7 +52,7 @@ class Runner:
         with self.submitted(job) as result, answered_by(interrupted) if _gets_signals() else nullcontext():
             return result.result()
 
-    async def awaiting(self, job: Callable[[], T]) -> T:
+    async def awaiting[T](self, job: Callable[[], T]) -> T:
         """Runs `job` in the runner's thread and returns its result, without blocking the caller's event loop.
 
         If cancelled, it blocks until the job has cleaned up.
@@ -74,7 +72,7 @@ class Runner:
             return False
 
     @contextmanager
-    def submitted(self, job: Callable[[], T]) -> Iterator[Future[T]]:
+    def submitted[T](self, job: Callable[[], T]) -> Iterator[Future[T]]:
         """Runs `job` in the runner's thread during the `with` block, and yields its future.
 
         If the job is not done when the block ends, it is cancelled and waited for.
@@ -97,7 +95,7 @@ class Runner:
                 abandoned.set_result(None)
                 wait([result])
 
-    async def _cancellable(self, work: Coroutine[Any, Any, T]) -> T:
+    async def _cancellable[T](self, work: Coroutine[Any, Any, T]) -> T:
         """Awaits `work`, and cancels it if a signal handler raises, or if the thread that submitted the
         current job (a function that runs coroutines on this loop) stops waiting for it.
 

@@ -90,7 +90,7 @@ def _range() -> tuple[int, int]:
     try:
         text = Path("/proc/sys/net/ipv4/ip_local_port_range").read_text(encoding="ascii")
         first = int(text.split()[0])
-    except (OSError, ValueError, IndexError):
+    except OSError, ValueError, IndexError:
         return _LOWEST, _HIGHEST
     if first - _LOWEST >= 1000:
         return _LOWEST, min(_HIGHEST, first)

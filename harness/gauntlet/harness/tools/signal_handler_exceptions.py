@@ -188,7 +188,7 @@ def _running(block: _Block) -> Iterator[None]:
     _blocks.append(block)
     try:
         yield
-    except (asyncio.CancelledError, KeyboardInterrupt):
+    except asyncio.CancelledError, KeyboardInterrupt:
         if block.error is None:
             raise
     finally:

@@ -154,7 +154,7 @@ def launching(pid: int) -> bool:
             return str(_LAUNCHER) in arguments
         # A process has no command line in the middle of an exec, or when its first thread has ended.
         return process.status() != psutil.STATUS_ZOMBIE
-    except (psutil.Error, OSError):
+    except psutil.Error, OSError:
         return False
 
 

@@ -172,7 +172,7 @@ def _read_unlocked(path: Path) -> Note | None:
             return msgspec.convert(json.loads(file.readline().removeprefix(b"#")), Note)
     except FileNotFoundError:
         return None
-    except (OSError, ValueError, msgspec.ValidationError):
+    except OSError, ValueError, msgspec.ValidationError:
         return Note(str(path), "of some run", "a member", "its note cannot be read", [], "undo")
 
 

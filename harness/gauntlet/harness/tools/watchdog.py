@@ -150,7 +150,7 @@ def signal_group(group: int, number: int) -> bool:
     """Sends a signal to the process group. Returns False if the group has no process left."""
     try:
         os.killpg(group, number)
-    except (ProcessLookupError, PermissionError):
+    except ProcessLookupError, PermissionError:
         return False
     return True
 

@@ -226,7 +226,7 @@ class _GrpcStream:
     async def half_close(self) -> None:
         try:
             await self._call.done_writing()
-        except (asyncio.InvalidStateError, grpc.aio.InternalError):  # the second where it ends just now
+        except asyncio.InvalidStateError, grpc.aio.InternalError:  # the second where it ends just now
             return  # receive tells how
 
     async def receive(self) -> bytes | None:

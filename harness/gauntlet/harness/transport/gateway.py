@@ -246,6 +246,6 @@ def _refuse(status: int, text: str, path: str) -> NoReturn:
     try:
         said = json.loads(text)
         code, message = int(said["code"]), str(said["message"])
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         code, message = _CODES.get(status, Code.UNKNOWN), " ".join(text.split())[:200]
     raise classify(code, message, path)

@@ -14,7 +14,6 @@ and the hand-written reader can say what is wrong.
 from __future__ import annotations
 
 from functools import lru_cache
-from typing import TypeVar
 
 from gauntlet.api.messages import raftpb as pb
 from gauntlet.reference.formats.varint import DecodeError, encode, field_bytes, field_uint, skip, take
@@ -235,10 +234,7 @@ def _message(read: pb.Message) -> Message:
     )
 
 
-_Pb = TypeVar("_Pb", bound=PbMessage)
-
-
-def _parse(into: _Pb, buf: bytes) -> _Pb:
+def _parse[Pb: PbMessage](into: Pb, buf: bytes) -> Pb:
     try:
         into.ParseFromString(buf)
     except PbDecodeError as error:

@@ -371,7 +371,7 @@ def _own_size(data: bytes, start: int) -> int | None:
             size, position = read_varint(data, position + 1)
             position += size
         return position - start
-    except (IndexError, DecodeError):
+    except IndexError, DecodeError:
         return None
 
 

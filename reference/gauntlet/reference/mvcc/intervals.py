@@ -13,15 +13,12 @@ from __future__ import annotations
 from bisect import bisect_right
 from collections.abc import Iterable, Iterator
 from math import isqrt
-from typing import Generic, TypeVar
-
-T = TypeVar("T")
 
 Bounds = tuple[bytes, bytes | None]
 _FEW = 256  # ranges
 
 
-class _Range(Generic[T]):
+class _Range[T]:
     __slots__ = ("end", "members", "start")
 
     def __init__(self, start: bytes, end: bytes | None) -> None:
@@ -30,7 +27,7 @@ class _Range(Generic[T]):
         self.members: dict[T, None] = {}
 
 
-class IntervalMap(Generic[T]):
+class IntervalMap[T]:
     """A map from key ranges [start, end) to sets of items, searchable by key.
 
     An end of None means no upper bound. An item (`member`) may be in many ranges.

@@ -83,7 +83,7 @@ class Log:
             return self.snapshot.term if index == self.snapshot.index else None
         try:
             return self.storage.term(index)
-        except (Compacted, Unavailable):
+        except Compacted, Unavailable:
             return None
 
     def is_up_to_date(self, term: int, index: int) -> bool:

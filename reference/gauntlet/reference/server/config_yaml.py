@@ -8,14 +8,13 @@ used. Scalars stay as they are written: the setting decides their type.
 from __future__ import annotations
 
 from pathlib import Path
-from typing import TypeAlias
 
 import yaml
 
 MAX_BYTES = 1 << 20
 MAX_DEPTH = 100
 
-Value: TypeAlias = "yaml.ScalarEvent | list[Value] | dict[str, Value] | None"
+type Value = yaml.ScalarEvent | list[Value] | dict[str, Value] | None
 
 # etcd's parser is a port of libyaml. The one in Python refuses tabs that both accept.
 _PARSER = getattr(yaml, "CSafeLoader", yaml.SafeLoader)

@@ -259,7 +259,7 @@ class MemberDatabase:
             fill(self._files, fd, page_bytes, buckets)
             if self._sync:
                 self._files.fsync(fd)
-        except (OSError, CorruptFileError):
+        except OSError, CorruptFileError:
             self._files.unlink(making)  # it may have taken the last room on the disk
             raise
         finally:

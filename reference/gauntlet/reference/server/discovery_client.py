@@ -48,7 +48,7 @@ class GrpcService:
                 await service._connect(endpoint)
             if settings.user and settings.password:
                 await service._authenticate()
-        except (ServiceError, UsageError):
+        except ServiceError, UsageError:
             await service.close()
             raise
         return service

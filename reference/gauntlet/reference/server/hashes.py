@@ -59,7 +59,7 @@ def serve_hashes(routes: Routes, node: Node, turns: Turns) -> None:
         def body(data: bytes) -> None:
             try:
                 revision = int(json.loads(data).get("revision", 0))
-            except (ValueError, AttributeError, TypeError):
+            except ValueError, AttributeError, TypeError:
                 send_error(responder, 400, "error unmarshalling request")
                 return
             turns.run(_answer(node, revision, responder))
@@ -107,7 +107,7 @@ async def _ask(node: Node, member: Member, revision: int, tls: ssl.SSLContext | 
             break
         try:
             answer = await fetch(url, PATH, headers, body, tls=tls, timeout=left)
-        except (HttpClientError, ValueError):
+        except HttpClientError, ValueError:
             continue
         words = answer.body.decode("utf-8", "replace")
         if answer.status == 400 and _COMPACTED in words:
@@ -124,6 +124,6 @@ async def _ask(node: Node, member: Member, revision: int, tls: ssl.SSLContext | 
                 hash=int(found.get("hash", 0)),
                 compact_revision=int(found.get("compact_revision", 0)),
             )
-        except (ValueError, AttributeError, TypeError):
+        except ValueError, AttributeError, TypeError:
             continue
     return PeerHash(member, reached=False)

@@ -113,7 +113,7 @@ async def _cluster_version(member: Member, tls: ssl.SSLContext | None) -> tuple[
         if answer is not None:
             try:
                 return parse_version(str(json.loads(answer.body)["etcdcluster"]))
-            except (ValueError, KeyError, TypeError):
+            except ValueError, KeyError, TypeError:
                 continue
     return None
 
@@ -121,6 +121,6 @@ async def _cluster_version(member: Member, tls: ssl.SSLContext | None) -> tuple[
 async def _get(url: str, path: str, timeout: float, tls: ssl.SSLContext | None) -> HttpResponse | None:
     try:
         answer = await fetch(url, path, tls=tls, timeout=timeout)
-    except (HttpClientError, ValueError):
+    except HttpClientError, ValueError:
         return None
     return answer if answer.status == 200 else None

@@ -3,17 +3,14 @@
 from __future__ import annotations
 
 import asyncio
-from typing import TypeVar
 
 from gauntlet.api.wire.turns import Turns
 from gauntlet.reference.mvcc.events import Events
 from gauntlet.reference.mvcc.watch import Watcher, WatchHub
 from gauntlet.reference.steps import Steps
 
-T = TypeVar("T")
 
-
-async def in_turns(turns: Turns, steps: Steps[T]) -> T:
+async def in_turns[T](turns: Turns, steps: Steps[T]) -> T:
     """Runs the generator `steps` in time slices on the event loop, and returns its return value.
 
     The slices come from the time budget that all clients share. Cancelling the task stops the generator.

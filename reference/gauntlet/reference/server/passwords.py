@@ -10,7 +10,7 @@ import base64
 from collections.abc import Callable
 from functools import partial
 from random import Random
-from typing import TypeVar, cast
+from typing import cast
 
 from gauntlet.api.errors import CANCELED, Code, RpcError
 from gauntlet.api.wire.types import Context
@@ -29,8 +29,6 @@ _ALPHABET = bytes.maketrans(
     b"./ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789",
 )
 _SALT_BYTES, _SALT_LETTERS = 16, 22
-
-T = TypeVar("T")
 
 
 def effective_cost(cost: int) -> int:
@@ -68,7 +66,7 @@ class BcryptPasswords:
         for worker in self._workers:
             await worker.close()
 
-    def _run(
+    def _run[T](
         self, work: Callable[[], T], then: Callable[[T], None], call: Context | None, skipped: T
     ) -> None:
         results: list[T] = []

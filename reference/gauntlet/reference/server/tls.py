@@ -63,8 +63,6 @@ SUITES = {
 }
 
 
-
-
 class _Checked(ssl.SSLObject):
     """A TLS connection that checks the peer's certificate against the CRL and allow-lists after the
     handshake.
@@ -76,7 +74,7 @@ class _Checked(ssl.SSLObject):
         try:
             super().do_handshake()
             context.check_peer(self)
-        except (ssl.SSLWantReadError, ssl.SSLWantWriteError):
+        except ssl.SSLWantReadError, ssl.SSLWantWriteError:
             raise  # goes on when more has arrived
         except ssl.SSLError as error:
             if context.on_rejected is not None:
@@ -134,7 +132,7 @@ class FileContext(ssl.SSLContext):
                 try:
                     self.load_cert_chain(*self._pair)
                     self._stamp = stamp
-                except (OSError, ssl.SSLError):
+                except OSError, ssl.SSLError:
                     pass  # half a pair is there: the next connection tries again
         return super().wrap_bio(*args, **kwargs)
 

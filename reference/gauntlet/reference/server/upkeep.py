@@ -10,7 +10,7 @@ import os
 import ssl
 from collections.abc import Awaitable, Callable, Coroutine
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 from gauntlet.api import errors
 from gauntlet.api.errors import RpcError
@@ -27,10 +27,9 @@ from gauntlet.reference.server.log import Logger
 from gauntlet.reference.server.pacing import in_turns
 
 _MCL_CURRENT_AND_FUTURE = 1 | 2
-T = TypeVar("T")
 
 
-async def answer_of(ask: Callable[[Callable[[T], None]], object]) -> T:
+async def answer_of[T](ask: Callable[[Callable[[T], None]], object]) -> T:
     """Calls `ask` with a callback, and returns the value that the callback receives.
 
     The value is dropped if the wait has been cancelled by then.

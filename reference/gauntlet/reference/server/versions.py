@@ -98,7 +98,7 @@ class VersionMonitor:
             try:
                 answer = await fetch(url, "/version", tls=self._tls, timeout=TIMEOUT)
                 return parse(json.loads(answer.body)["etcdserver"])
-            except (HttpClientError, ValueError, KeyError, TypeError):
+            except HttpClientError, ValueError, KeyError, TypeError:
                 continue
         return None
 

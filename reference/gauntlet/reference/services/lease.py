@@ -180,7 +180,7 @@ class LeaseService(Service):
             return None
         try:
             return lessor.renew(lease_id, now)
-        except (RpcError, RevokePendingError):
+        except RpcError, RevokePendingError:
             return None
 
     def renew(self, context: Context, lease_id: int, then: Renewed) -> None:

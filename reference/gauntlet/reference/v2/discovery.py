@@ -107,7 +107,7 @@ class Directory:
             first = sorted(nodes, key=lambda node: node["createdIndex"])[:size]
             members = {node["key"].rpartition("/")[2]: str(node["value"]) for node in first}
             return _Roster(size, members, int(answer.headers["x-etcd-index"]))
-        except (ValueError, KeyError, TypeError, AttributeError):
+        except ValueError, KeyError, TypeError, AttributeError:
             raise DiscoveryError("discovery: bad discovery endpoint") from None
 
     async def _ask(self, method: str, path: str, body: bytes | None = None) -> HttpResponse:

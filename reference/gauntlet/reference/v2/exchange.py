@@ -50,7 +50,7 @@ class Exchange:
         try:
             value = json.loads(self.body)
             json.dumps(value, ensure_ascii=False).encode()  # half of a surrogate pair cannot be stored
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             value = None
         if not isinstance(value, dict):
             raise HttpError(400, _BAD_JSON)

@@ -10,7 +10,6 @@ import asyncio
 import hashlib
 from collections.abc import Callable
 from functools import partial
-from typing import TypeVar
 
 from gauntlet.api.errors import RpcError
 from gauntlet.reference.server.upkeep import answer_of
@@ -19,8 +18,6 @@ from gauntlet.reference.v2.errors import HttpError
 
 MAX_WAITING = 128
 _REMEMBERED = 1000  # passwords that were right: bcrypt takes 50 ms
-
-T = TypeVar("T")
 
 
 class PasswordQueue:
@@ -62,7 +59,7 @@ class PasswordQueue:
         finally:
             self._waiting -= 1
 
-    async def _run(self, job: Callable[[Callable[[T], None]], object]) -> T:
+    async def _run[T](self, job: Callable[[Callable[[T], None]], object]) -> T:
         """Runs a bcrypt job and returns its result.
 
         The queue's lock is released only when the job ends, even if the request is cancelled earlier.

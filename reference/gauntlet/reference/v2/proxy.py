@@ -80,7 +80,7 @@ class Proxy:
             return [str(url) for url in json.loads(self._host.files.read(self._file))["PeerURLs"]]
         except FileNotFoundError:
             cluster = self._config.initial_cluster
-        except (ValueError, KeyError, TypeError):
+        except ValueError, KeyError, TypeError:
             raise UsageError(f"{self._file} is damaged; remove it to start from the flags") from None
         if self._settings.discovery:
             cluster = await Directory(self._config, self._log).cluster()

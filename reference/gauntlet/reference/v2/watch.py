@@ -180,7 +180,7 @@ def _stored(draft: Draft, index: int) -> Event | None:
         # Telling of a key costs its length times its depth. An in-order key has one more level.
         possible = node["key"].count("/") <= MAX_DEPTH + 1 and len(node["key"]) <= 2 * MAX_KEY_BYTES
         return event if possible and node["modifiedIndex"] == index else None
-    except (ValueError, TypeError, KeyError, AttributeError, RecursionError):
+    except ValueError, TypeError, KeyError, AttributeError, RecursionError:
         return None
 
 

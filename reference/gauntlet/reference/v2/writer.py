@@ -19,7 +19,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 from gauntlet.api import errors
 from gauntlet.api.keys import prefix_end
@@ -41,8 +41,6 @@ _ENVELOPE_BYTES = 512  # of an entry, beside its changes
 _MAX_TICKETS = 16
 _TICKET_BYTES = len(WAITING) + 16
 
-T = TypeVar("T")
-
 
 @dataclass(slots=True)
 class _Request:
@@ -61,7 +59,7 @@ class Writer:
         self._queue: deque[_Request] = deque()
         self._queued = asyncio.Event()
 
-    async def commit(self, user: str, edit: Callable[[Draft], T]) -> T:
+    async def commit[T](self, user: str, edit: Callable[[Draft], T]) -> T:
         """Calls `edit` on a draft of the store, commits its changes, and then returns or raises what `edit`
         did.
 

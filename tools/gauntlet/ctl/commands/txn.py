@@ -89,7 +89,7 @@ async def _operation(source: str, ctl: Invocation) -> pb.RequestOp:
     name = next((name for name in ("get", "put", "del") if words[0] and name.startswith(words[0])), "")
     try:
         line = Line(words[1:], ROOT.commands[name].flags)
-    except (KeyError, UsageError):
+    except KeyError, UsageError:
         raise ValueError(f"invalid txn request: {source}") from None
     if name == "get":
         return pb.RequestOp(request_range=kv.range_request(line))

@@ -195,7 +195,7 @@ async def rmdir(ctl: Session) -> None:
     _print(ctl, await _ask(ctl, "DELETE", _key(ctl), dir=True))
 
 
-async def _events(ctl: Session, key: str) -> AsyncGenerator[Json, None]:
+async def _events(ctl: Session, key: str) -> AsyncGenerator[Json]:
     after, recursive = ctl.line["after-index"], ctl.line["recursive"]
     while True:
         event = await _ask(ctl, "GET", key, wait=True, waitIndex=after and after + 1, recursive=recursive)

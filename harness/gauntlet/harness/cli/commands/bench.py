@@ -20,7 +20,7 @@ from gauntlet.harness.cli.click_classes import command, option
 from gauntlet.harness.cli.commands.lists import Entry, show
 from gauntlet.harness.cli.completion import offer
 from gauntlet.harness.cli.option_types import Duration, a_file, an_output_file, joined
-from gauntlet.harness.cli.options import TERMS, F, cluster, load, output, plan_options, result_as_json
+from gauntlet.harness.cli.options import TERMS, cluster, load, output, plan_options, result_as_json
 from gauntlet.harness.cli.terminal.status_line import StatusLine
 from gauntlet.harness.cli.text_layout import folded, say, width_of
 from gauntlet.harness.errors import HarnessError
@@ -56,7 +56,7 @@ def _share(_ctx: click.Context, _param: click.Parameter, value: str) -> float:
     return float(found[1]) / 100
 
 
-def _sizes(name: str, about: str, group: str = "Load") -> Callable[[F], F]:
+def _sizes[F: Callable[..., Any]](name: str, about: str, group: str = "Load") -> Callable[[F], F]:
     default = ",".join(map(str, getattr(_BENCH, name.removeprefix("--").replace("-", "_"))))
     return _list(name, metavar="N,...", default=default, callback=_numbers, help=about, group=group)
 

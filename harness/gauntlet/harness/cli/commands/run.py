@@ -6,6 +6,7 @@ The progress display appears before the slow imports are loaded. For signals see
 from __future__ import annotations
 
 import sys
+from collections.abc import Callable
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -15,7 +16,6 @@ from gauntlet.harness.cli.click_classes import Wrapper
 from gauntlet.harness.cli.option_types import an_output_folder
 from gauntlet.harness.cli.options import (
     FIELDS,
-    F,
     output,
     plan_options,
     result_as_json,
@@ -33,7 +33,7 @@ if TYPE_CHECKING:
     from gauntlet.harness.engine.progress import Observer
 
 
-def run_options(function: F) -> F:
+def run_options[F: Callable[..., Any]](function: F) -> F:
     """Decorates a command with the options that `run` and `up` take besides those of the run's plan."""
     options = (
         output(

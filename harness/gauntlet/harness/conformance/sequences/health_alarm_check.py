@@ -55,7 +55,7 @@ def contradicts(body: bytes, raised: Sequence[str], excluded: str) -> bool:
     try:
         page = json.loads(body)
         health, reason = page["health"], str(page["reason"])
-    except (ValueError, TypeError, KeyError):
+    except ValueError, TypeError, KeyError:
         return False
     reasons = {f"ALARM {kind}" for kind in raised if kind != excluded}
     return bool(reasons) if health == "true" else reason.startswith("ALARM ") and reason not in reasons

@@ -8,13 +8,11 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from itertools import count, cycle
 from random import Random
-from typing import Final, TypeVar
+from typing import Final
 
 from gauntlet.harness.conformance.sequences.steps import COMPACTED, LEARNER, NOW, VACANT
 from gauntlet.workloads.requests import INTEGERS, LARGEST, Requests, World
 from gauntlet.workloads.workload import Swarm
-
-T = TypeVar("T")
 
 LONG_TTL: Final = 7200  # seconds; no such lease expires in a sequence
 SHORT_TTL: Final = 2
@@ -72,7 +70,7 @@ class Names:
     def urls(self) -> list[str]:
         return [f"http://{next(self._addresses)}"]
 
-    def _dealer(self, pool: Sequence[T]) -> Callable[[], T]:
+    def _dealer[T](self, pool: Sequence[T]) -> Callable[[], T]:
         return cycle(self.random.sample(pool, len(pool))).__next__
 
     def _ending_of_a_key(self) -> bytes:

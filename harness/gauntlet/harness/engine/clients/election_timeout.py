@@ -67,7 +67,7 @@ async def _by_least_ttl(members: Mapping[str, EtcdClient]) -> float | None:
         try:
             lease = await connection.lease_grant(1)
             await connection.lease_revoke(lease.ID)
-        except (RpcError, Avoided):
+        except RpcError, Avoided:
             return None
         granted = max(granted, lease.TTL)
     return longest_timeout(granted) if granted > 1 else None

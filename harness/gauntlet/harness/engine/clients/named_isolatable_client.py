@@ -7,13 +7,11 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from gauntlet.api.errors import Code, RpcError
 from gauntlet.harness.application.connection_faults import Gate
 from gauntlet.workloads.client import Connection, History, RawStream, pending_of
-
-T = TypeVar("T")
 
 _CUT_OFF: Final = "the client is cut off"
 
@@ -79,7 +77,7 @@ class _GatedStream:
         await self._stream.close()
 
 
-async def _through(gate: Gate, work: Callable[[], Awaitable[T]]) -> T:
+async def _through[T](gate: Gate, work: Callable[[], Awaitable[T]]) -> T:
     gate.was_used = True
     if gate.refuses:
         gate.refused += 1

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Hashable, Iterator, Mapping
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final
 
 from gauntlet.checkers.etcd.calls import data
 from gauntlet.harness.faults.fault import ROOT
@@ -18,10 +18,9 @@ _ENDLESS: Final = ("Lease/LeaseKeepAlive", "Election/Observe")  # streams that o
 
 Line = Mapping[str, Any]
 Range = tuple[bytes, bytes]
-T = TypeVar("T", bound=Hashable)
 
 
-class Recent(Generic[T]):
+class Recent[T: Hashable]:
     """The last few distinct items that were added. Iteration begins with the oldest."""
 
     def __init__(self, size: int) -> None:

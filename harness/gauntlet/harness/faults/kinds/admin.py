@@ -162,7 +162,7 @@ class Defragment(Repeated):
         before = [await each.defragmentations() for each in members]
         await together(self.admin.ask("Maintenance/Defragment", name) for name in self.members)
         after = [await each.defragmentations() for each in members]
-        if any(map(le, after, before)):
+        if any(map(le, after, before, strict=True)):
             raise NotYet("not every member counted a defragmentation")
         return f"{sum(before)} defragmentations were counted, and then {sum(after)}"
 

@@ -5,13 +5,11 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from functools import wraps
 from random import Random
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 from gauntlet.harness.faults.fault import LEADER, Fault, FaultContext
 from gauntlet.harness.faults.kinds import network, process
 from gauntlet.harness.targets.base import Target
-
-Init = TypeVar("Init", bound=Callable[..., None])
 
 
 class IsolateLeader(network.Isolate):
@@ -62,7 +60,7 @@ def for_cluster_of(size: int, kind: type[Fault]) -> type[Fault]:
     return small if small.least_members <= size < kind.least_members else kind
 
 
-def also_with_target(init: Init) -> Init:
+def also_with_target[Init: Callable[..., None]](init: Init) -> Init:
     """Decorates `Schedule.__init__` so that it also accepts its legacy arguments.
 
     Those are `(plan, target, writer, leader, recovery)`.

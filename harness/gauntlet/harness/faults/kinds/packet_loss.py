@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Sequence
 from random import Random
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from gauntlet.checkers.environment.effects import Effect
 from gauntlet.harness.faults.declaration import Assumption, declares
@@ -18,8 +18,6 @@ from gauntlet.harness.targets.links import BACKEND, CLIENT, PEER, Link
 from gauntlet.harness.targets.network import packet_loss
 from gauntlet.harness.targets.network.packet_loss import End
 from gauntlet.harness.tools.cancel_safe_asyncio import ended, shielded
-
-T = TypeVar("T")
 
 LOOK_SECONDS: Final = 0.2  # from one look at the sockets to the next: new connections lose packets too
 CATCH_UP_SECONDS: Final = 20.0  # for TCP to send again what was lost
@@ -117,7 +115,7 @@ class PacketLoss(Fault):
             await asyncio.sleep(LOOK_SECONDS)
         self.proof.append(f"{CATCH_UP_SECONDS:g} s later something was still being sent again")
 
-    async def _to_sockets(self, do: Callable[..., T], *arguments: Any) -> T:
+    async def _to_sockets[T](self, do: Callable[..., T], *arguments: Any) -> T:
         """Runs `do(processes, *arguments)` in a thread to work on the proxies' sockets, and returns its
         result.
 

@@ -87,7 +87,7 @@ class Shell:
                     output.append(line)
         except TimeoutError:
             raise self._lost(f"did not reply within {seconds:.0f} s", output) from None
-        except (OSError, ValueError):  # ValueError is a line without an end.
+        except OSError, ValueError:  # ValueError is a line without an end.
             raise self._lost(await self._ending(), output) from None
         raise self._lost(await self._ending(), output)
 

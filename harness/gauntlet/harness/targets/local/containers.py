@@ -27,7 +27,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
 from http import HTTPStatus
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 from urllib.parse import urlsplit
 
 from gauntlet.harness.settings.etcd_settings_parser import parse_flags, variable_of
@@ -59,8 +59,6 @@ from gauntlet.harness.tools.find import architecture_variables, etcd_version_in,
 from gauntlet.harness.tools.ports import PortPool
 from gauntlet.harness.toxiproxy.client import Toxiproxy, ToxiproxyUnreachable
 from gauntlet.harness.toxiproxy.launch import TOKEN_VARIABLE
-
-T = TypeVar("T")
 
 _HOST = "127.0.0.1"
 _CLIENT_PORT, _PEER_PORT, _API_PORT = 2379, 2380, 8474  # inside
@@ -333,7 +331,7 @@ class ContainerCluster(Target):
             self.members[name] = self._contained[name] = member
             await member.begin()
 
-    async def _in_thread(self, work: Callable[..., T], *arguments: Any) -> T:
+    async def _in_thread[T](self, work: Callable[..., T], *arguments: Any) -> T:
         """Runs `work` in a thread, to completion even if cancelled, so that `stop` finds all it created."""
         return await shielded(asyncio.to_thread(work, *arguments))
 

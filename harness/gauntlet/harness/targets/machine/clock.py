@@ -75,7 +75,7 @@ def _vdso() -> _Vdso | None:
             (ctypes.cast(getattr(library, name), ctypes.c_void_p).value or 0) - start: ours
             for name, ours in _FUNCTIONS.items()
         }
-    except (OSError, AttributeError, StopIteration):
+    except OSError, AttributeError, StopIteration:
         return None
     return _Vdso(functions, {at: content[at : at + _JUMP.size] for at in functions}, room)
 

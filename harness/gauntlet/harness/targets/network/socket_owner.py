@@ -118,7 +118,7 @@ def _list_connections(pid: int, kind: Literal["tcp4", "tcp6"]) -> list[tuple[Add
     """Returns the local and the remote address of each connected socket."""
     try:
         connections = psutil.Process(pid).net_connections(kind)
-    except (psutil.Error, OSError):
+    except psutil.Error, OSError:
         return []
     return [(connection.laddr, connection.raddr) for connection in connections if connection.raddr]
 
@@ -156,7 +156,7 @@ def _ask_kernel(netlink: socket.socket, local: Address, remote: Address) -> int 
 def _open_netlink() -> socket.socket | None:
     try:
         netlink = socket.socket(socket.AF_NETLINK, socket.SOCK_DGRAM, _NETLINK_SOCK_DIAG)
-    except (OSError, AttributeError):
+    except OSError, AttributeError:
         return None
     netlink.settimeout(0.2)
     # A kernel without the module for it says "no such socket" of all.

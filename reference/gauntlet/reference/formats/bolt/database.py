@@ -26,7 +26,7 @@ from __future__ import annotations
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from gauntlet.reference.formats.bolt.free import FreePages
 from gauntlet.reference.formats.bolt.pages import (
@@ -54,7 +54,6 @@ Changes = Mapping[bytes, bytes | None]
 """The writes to one bucket: each key's new value, or None to delete the key."""
 Node = tuple[bytes, int]
 """A reference to a B+tree page: (its first key, its page number)."""
-T = TypeVar("T")
 
 _FEW_PAIRS, _FEW_CHILDREN = 32, 8  # that a page may have left before it is packed together with the next
 _WRITE_BYTES = 1 << 20
@@ -481,7 +480,7 @@ def _merged(pairs: list[Pair], keys: list[bytes], changes: Changes) -> list[Pair
     return sorted(found.items())
 
 
-def _spans(
+def _spans[T](
     touched: Iterable[tuple[int, int]],
     count: int,
     content: Callable[[int, int], list[T]],

@@ -249,6 +249,8 @@ class Reader:
         if pairs and found != flags:
             raise CorruptFileError("it mixes buckets and values")
         keys = [key for key, _ in pairs]
-        if not all(map(lt, keys, keys[1:])) or (keys and (keys[0] < start or (end and keys[-1] >= end))):
+        if not all(map(lt, keys, keys[1:], strict=False)) or (
+            keys and (keys[0] < start or (end and keys[-1] >= end))
+        ):
             raise CorruptFileError("its keys are out of order")
         return pairs

@@ -97,7 +97,7 @@ def timeout(headers: Mapping[str, str]) -> float | None:
 def _check_binary(name: str, value: str) -> None:
     try:
         base64.b64decode(value + "=" * (-len(value) % 4), validate=True)
-    except (binascii.Error, ValueError):
+    except binascii.Error, ValueError:
         shown = "-".join(part.capitalize() for part in name.split("-"))
         good = _BASE64.match(value)
         at = good.end() if good is not None else 0

@@ -49,7 +49,7 @@ def accept(key: str) -> str | None:
     try:
         if len(base64.b64decode(key, validate=True)) != 16:
             return None
-    except (binascii.Error, ValueError):
+    except binascii.Error, ValueError:
         return None
     return base64.b64encode(hashlib.sha1(key.encode() + _GUID, usedforsecurity=False).digest()).decode()
 

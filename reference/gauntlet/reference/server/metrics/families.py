@@ -8,13 +8,11 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterable, Mapping
-from typing import TypeVar
 
 from gauntlet.reference.server.metrics.tally import Histogram
 from prometheus_client.metrics_core import Metric
 
 Labels = tuple[str, ...]
-Key = TypeVar("Key", bound=Labels)
 
 
 def counter(name: str, words: str, value: float | None = None) -> Metric:
@@ -25,7 +23,9 @@ def gauge(name: str, words: str, value: float | None = None) -> Metric:
     return _single(name, words, "gauge", value)
 
 
-def labelled(name: str, words: str, kind: str, labels: Labels, values: Mapping[Key, float]) -> Metric:
+def labelled[Key: Labels](
+    name: str, words: str, kind: str, labels: Labels, values: Mapping[Key, float]
+) -> Metric:
     """Returns a counter or gauge (`kind`) with one sample for each tuple of label values in `values`."""
     metric = Metric(name, words, kind)
     for key, value in values.items():
@@ -33,7 +33,7 @@ def labelled(name: str, words: str, kind: str, labels: Labels, values: Mapping[K
     return metric
 
 
-def histogram(
+def histogram[Key: Labels](
     name: str, words: str, values: Mapping[Key, Histogram] | Histogram, labels: Labels = ()
 ) -> Metric:
     metric = Metric(name, words, "histogram")

@@ -143,7 +143,7 @@ class Requests:
         headers["Content-Type"] = "application/octet-stream"
         sent = 0
 
-        async def pieces() -> AsyncGenerator[bytes, None]:
+        async def pieces() -> AsyncGenerator[bytes]:
             """Yields the snapshot request's body in chunks, read on demand so that only one is in memory."""
             nonlocal sent
             read: asyncio.Queue[bytes | OSError] = asyncio.Queue()

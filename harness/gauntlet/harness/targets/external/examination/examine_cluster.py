@@ -100,7 +100,7 @@ async def surveyed(target: Target, tokens: Mapping[str, str | None] | None = Non
         )
         contacts = [contact for contacts in by_endpoint for contact in _one_for_each_member(contacts)]
         failures, _ = await asyncio.gather(
-            asyncio.gather(*map(_why_not_serving, target.members.values(), by_endpoint)),
+            asyncio.gather(*map(_why_not_serving, target.members.values(), by_endpoint, strict=True)),
             _read_again(lookout, [contact for contact in contacts if contact.can_log_in]),
         )
         serving = [contact for contact in contacts if contact.first.serves]

@@ -87,7 +87,7 @@ def lines(found: Examination) -> list[str]:
     """Returns the table for a terminal, and below it the warnings and the addresses that are missing."""
     table = [list(HEADINGS), *([printable(cell) for cell in row] for row in rows(found))]
     widths = [max(map(len, column)) for column in zip(*table, strict=True)]
-    printed = ["  ".join(map(str.ljust, row, widths)).rstrip() for row in table]
+    printed = ["  ".join(map(str.ljust, row, widths, strict=True)).rstrip() for row in table]
     printed += filter(None, [margin(found)])
     printed += (printable(f"warning: {problem}") for problem in found.problems_of(Severity.WARNING))
     if offer := advertised(found):
