@@ -48,7 +48,6 @@ def findings(release: Path) -> dict[str, Any]:
     found = {program.name: example_finding(program) for program in examples}
     commands = json.loads((release / "files/expected.json").read_text(encoding="utf-8"))["commands"]
     with TemporaryDirectory() as folder, tarfile.open(release / "files/files.tar.xz") as archive:
-        archive.extraction_filter = getattr(tarfile, "data_filter", None)
         archive.extractall(folder)  # noqa: S202 (the project's own archive)
         for command in commands:
             program, *arguments = command.split()

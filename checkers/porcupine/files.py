@@ -15,9 +15,11 @@ from collections.abc import Callable, Generator, Iterable, Iterator
 from contextlib import ExitStack
 from itertools import chain
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
 from porcupine.history import HistoryError
+
+T = TypeVar("T")  # Earlier releases offered this name.
 
 STDIN: Final = "-"
 MIB: Final = 1 << 20

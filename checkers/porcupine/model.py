@@ -42,10 +42,12 @@ Rules for `step`:
 from __future__ import annotations
 
 from collections.abc import Collection, Hashable, Iterable, Mapping, Sequence
-from typing import Any, ClassVar, Final, NamedTuple
+from typing import Any, ClassVar, Final, NamedTuple, TypeVar
 
 from porcupine.history import Operation
 from porcupine.subclasses import AddedProperty, is_users_own
+
+S = TypeVar("S", bound=Hashable)  # Earlier releases offered this name.
 
 
 class Rejected:

@@ -23,7 +23,9 @@ from collections.abc import Awaitable, Callable, Hashable, Mapping
 from enum import EnumType
 from functools import cache, cached_property, lru_cache, partial
 from types import UnionType
-from typing import Any, ClassVar, Final, cast, get_args, get_origin, get_type_hints
+from typing import Any, ClassVar, Final, TypeVar, cast, get_args, get_origin, get_type_hints
+
+T = TypeVar("T")  # Earlier releases offered this name.
 
 _PACKAGES: Final = ("gauntlet.", "porcupine.")
 _KEPT: Final = "_gauntlet_{}"  # where an instance has our value, in case the user takes the name

@@ -11,8 +11,10 @@ Rules:
 from __future__ import annotations
 
 from collections.abc import Hashable, Iterator
-from typing import Any
+from typing import Any, TypeVar
 from zlib import crc32
+
+V = TypeVar("V", bound=Hashable)  # Earlier releases offered this name.
 
 # A node: (key, value, left, right, priority, count, digest). Tuples build faster than any class.
 _Node = tuple[Any, ...]

@@ -42,9 +42,7 @@ def test_the_job_injects_power_loss(tmp_path):
             "GITHUB_STEP_SUMMARY": str(home / "summary"),
         }
         job = yaml.safe_load((home / ".github/workflows/gauntlet.yml").read_text())["jobs"]["gauntlet"]
-        setup = (
-            f"{sys.executable} -m venv venv || /usr/bin/python3 -m venv venv"  # ours may be in root's home
-        )
+        setup = f"{Path(sys.executable).resolve()} -m venv venv"  # a link to it may be in root's home
         user = NOBODY if os.geteuid() == 0 else {}
         for step in [setup, *(each["run"] for each in job["steps"] if "run" in each)]:
             subprocess.run(["bash", "-ec", step], cwd=home, env=environment, check=True, timeout=900, **user)

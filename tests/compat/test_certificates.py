@@ -34,7 +34,6 @@ class WithoutLeases(Register):
 @pytest.fixture
 def old(tmp_path):
     with tarfile.open(Path(__file__).with_name("kubernetes-820defb.tar.xz")) as archive:
-        archive.extraction_filter = getattr(tarfile, "data_filter", None)
         archive.extractall(tmp_path)
     return RunDirectory(tmp_path / "run")
 

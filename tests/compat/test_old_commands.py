@@ -30,7 +30,6 @@ def unpacked(tmp_path_factory: pytest.TempPathFactory) -> Path:
     folder = tmp_path_factory.mktemp("releases")
     for commit in EXPECTED:
         with tarfile.open(RELEASES / commit / "files/files.tar.xz") as archive:
-            archive.extraction_filter = getattr(tarfile, "data_filter", None)
             archive.extractall(folder / commit)
     return folder
 

@@ -14,7 +14,6 @@ from support.pretended_etcd import played
 
 def test_the_table_of_an_earlier_release_is_used_and_kept(tmp_path: Path) -> None:
     with tarfile.open(Path(__file__).with_name("episodes-b9f4a6c.tar.xz")) as archive:
-        archive.extraction_filter = getattr(tarfile, "data_filter", None)
         archive.extractall(tmp_path)
     path = tmp_path / "hunt"
     old = json.loads((path / TABLE).read_text())

@@ -28,7 +28,6 @@ Capture = pytest.CaptureFixture[str]
 @pytest.fixture(params=COMMITS)
 def files(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     with tarfile.open(RELEASES / request.param / "files/files.tar.xz") as archive:
-        archive.extraction_filter = getattr(tarfile, "data_filter", None)
         archive.extractall(tmp_path)
     monkeypatch.chdir(tmp_path)
     return tmp_path

@@ -13,7 +13,6 @@ from gauntlet.harness.rundir import RunDirectory
 @pytest.fixture
 def run(tmp_path):
     with tarfile.open(Path(__file__).with_name("sharp-8e4f1ff.tar.xz")) as archive:
-        archive.extraction_filter = getattr(tarfile, "data_filter", None)
         archive.extractall(tmp_path)
     return RunDirectory(tmp_path / "run")
 

@@ -135,9 +135,16 @@ def test_a_run_and_deleted_pods(tmp_path: Path) -> None:
 
 
 def import_base(folder: Path, tag: str) -> None:
-    """Makes an image of Debian with Python and kubectl, whose pip uses the same index as this machine's."""
-    packages = "--include=python3-venv,ca-certificates"
+    """Makes an image of Debian with kubectl and this machine's Python, whose pip uses the same index."""
+    packages = (
+        "--include=python3-venv,ca-certificates"  # Debian's Python is too old, but brings the libraries
+    )
     subprocess.run([need("debootstrap"), "--variant=minbase", packages, "bookworm", folder], check=True)
+    python = Path(sys.executable).resolve()
+    prefix = Path(sys.base_prefix).resolve()
+    shutil.copytree(prefix, folder / prefix.relative_to("/"), symlinks=True, dirs_exist_ok=True)
+    (folder / "usr/local/bin/python3").unlink(missing_ok=True)
+    (folder / "usr/local/bin/python3").symlink_to(python)
     shutil.copy(need("kubectl"), folder / "bin" / "kubectl")
     settings = subprocess.check_output([sys.executable, "-m", "pip", "config", "list"], text=True)
     lines = ["[global]", *(f"index-url = {url}" for url in re.findall(r"\.index-url='(.*)'", settings)[-1:])]

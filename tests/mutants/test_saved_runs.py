@@ -17,7 +17,6 @@ ROWS = runpy.run_path(str(HERE / "saved_runs.py"))["rows"]()
 @pytest.mark.parametrize("row", ROWS, ids=lambda row: f"{row.mutant}-{row.check}")
 def test_a_saved_run_shows_its_mutant(row, tmp_path):
     with tarfile.open(row.archive) as archive:
-        archive.extraction_filter = getattr(tarfile, "data_filter", None)
         archive.extractall(tmp_path)
     results = judge(RunDirectory.open(tmp_path))
     assert results["verdict"] != "valid"

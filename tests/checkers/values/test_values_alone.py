@@ -32,7 +32,6 @@ SAVED = {
 
 def unpack(archive, folder):
     with tarfile.open(archive) as file:
-        file.extraction_filter = getattr(tarfile, "data_filter", None)
         file.extractall(folder)
     return folder
 

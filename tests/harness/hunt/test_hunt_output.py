@@ -20,7 +20,6 @@ EXPECTED = Path(__file__).parents[1] / "cli" / "outputs" / "hunt.txt"
 def finished_hunt(tmp_path, monkeypatch):
     """Its time is up, so resuming it makes no run. The clock stays where the hunt has left it."""
     with tarfile.open(SAVED) as archive:
-        archive.extraction_filter = getattr(tarfile, "data_filter", None)
         archive.extractall(tmp_path)
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr(HuntDirectory, "seconds", property(lambda directory: directory.spent))

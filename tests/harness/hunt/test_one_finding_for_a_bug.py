@@ -78,7 +78,6 @@ def times(findings: Findings) -> dict[str, int]:
 def test_a_saved_run_is_one_finding_with_its_bug_and_its_member(name, bug, fix, tmp_path, monkeypatch):
     async def unpack(_plan, path, _observer):
         with tarfile.open(SAVED / f"{name}.tar.xz") as archive:
-            archive.extraction_filter = getattr(tarfile, "data_filter", None)
             archive.extractall(path)
         return RunDirectory.open(path)
 

@@ -27,7 +27,6 @@ def report_of(tmp_path, monkeypatch):
     def report_of(name: str) -> str:
         async def unpack(_plan, path, _observer):
             with tarfile.open(SAVED / f"{name}.tar.xz") as archive:
-                archive.extraction_filter = getattr(tarfile, "data_filter", None)
                 archive.extractall(path)
             return RunDirectory.open(path)
 

@@ -27,7 +27,6 @@ SAVED = Path(__file__).parents[2] / "mutants" / "saved"
 )
 def test_the_text_and_the_page_have_both(mutant, response, change, tmp_path):
     with tarfile.open(SAVED / f"{mutant}.tar.xz") as archive:
-        archive.extraction_filter = getattr(tarfile, "data_filter", None)
         archive.extractall(tmp_path)
     result = conclude(RunDirectory.open(tmp_path))
     text, page = "\n".join(in_words(result.diagnosis.finding)), result.report.read_text()

@@ -30,7 +30,6 @@ SAVED = Path(__file__).parents[2] / "mutants" / "saved"
 
 def unpacked(name, folder):
     with tarfile.open(SAVED / f"{name}.tar.xz") as archive:
-        archive.extraction_filter = getattr(tarfile, "data_filter", None)
         archive.extractall(folder)
     return RunDirectory.open(folder)
 

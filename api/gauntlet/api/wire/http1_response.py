@@ -109,7 +109,6 @@ class Responder:
         if self._head_only:
             return
         if self._chunked:
-            # Not writelines: in Python 3.12.1 it raises on a closing transport, and never pauses the writer.
             self._transport.write(b"%x\r\n%b\r\n" % (len(data), data))
         else:
             self._transport.write(data)

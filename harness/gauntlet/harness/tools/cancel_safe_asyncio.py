@@ -75,10 +75,9 @@ async def in_thread[T](work: Callable[[], T]) -> T:
 
 async def ended(*tasks: asyncio.Future[Any]) -> None:
     """Cancels the unfinished tasks and waits until all are done. Their results and errors are discarded."""
-    running = [task for task in tasks if task.cancel()]
-    dropped = asyncio.gather(*tasks, return_exceptions=True)
-    if running:  # else Python 3.11 would wait and later ones not, and simulated runs would differ
-        await dropped
+    for task in tasks:
+        task.cancel()
+    await asyncio.gather(*tasks, return_exceptions=True)
 
 
 async def until_one_fails(*work: Coroutine[Any, Any, None]) -> None:
