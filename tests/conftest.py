@@ -73,8 +73,8 @@ def kernel(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> s
 
 
 @pytest.fixture(autouse=True)
-def _no_secrets_of_other_tests(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(redaction, "_known", frozenset())
+def _no_secrets_of_other_tests() -> None:
+    redaction._known = frozenset()
 
 
 @pytest.fixture(scope="session", autouse=True)

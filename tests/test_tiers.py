@@ -61,6 +61,17 @@ def test_only_a_smoke_test_starts_a_process_in_the_first_tier(run):
     result.stdout.fnmatch_lines(["*test_a*", "a unit test has started a process*"])
 
 
+@pytest.mark.parametrize(
+    "marks", ["pytest.mark.nightly", "[\n    pytest.mark.alone,\n    pytest.mark.nightly,\n]"]
+)
+def test_the_first_tier_imports_a_later_module_only_for_a_smoke_test(run, pytester, marks):
+    later = f"import pytest\npytestmark = {marks}\n"
+    pytester.makepyfile(test_later=later + "raise ImportError")
+    pytester.makepyfile(test_mixed=later + "@pytest.mark.smoke\ndef test_b(): pass")
+    run("def test_a(): pass", "--tier=unit").assert_outcomes(passed=2)
+    run("def test_a(): pass", "--tier=nightly").assert_outcomes(errors=1, deselected=2)
+
+
 def test_skips_and_retries_are_listed_and_a_skip_can_fail(run, monkeypatch, tmp_path):
     monkeypatch.setenv("PATH", str(tmp_path))
     source = """

@@ -36,6 +36,9 @@ ALLOWED_SKIPS = (
 )
 # What a unit test may start all the same: these only ask what the machine has.
 _PROBES = re.compile(r"^(\S*/)?(uname|file|strace)\b|--version$| describe --always")
+_LATER_MODULE = re.compile(
+    r"^pytestmark = (.*|\[\n(    .*\n)*?    )pytest\.mark\.(integration|nightly)\b", re.M
+)
 _TIER = pytest.StashKey[str]()
 _started: list[str] = []
 _retries: list[str] = []
@@ -125,6 +128,15 @@ def _tier_of(item):
 
 def _needs(item):
     return [name for mark in item.iter_markers("needs") for name in mark.args]
+
+
+def pytest_ignore_collect(collection_path, config):
+    """The first tier does not compile and import a module whose own mark puts it in a later tier."""
+    if config.getoption("tier") == ["unit"] and collection_path.match("test_*.py"):
+        source = collection_path.read_text(encoding="utf-8")
+        if _LATER_MODULE.search(source) and "mark.smoke" not in source:
+            return True
+    return None
 
 
 def pytest_collection_modifyitems(config, items):

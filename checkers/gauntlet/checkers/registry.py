@@ -73,13 +73,17 @@ def find(name: str) -> Checker:
     """
     if name in CHECKERS:
         return CHECKERS[name]
-    points = entry_points(group=GROUP)
-    if name in REGISTER_CHECKS and name not in points.names:
-        return replace(check_store, name=name, body=partial(check_registers, name))
-    if ":" not in name and name not in points.names:
-        raise UnknownCheck(unknown("check", name, sorted({*CHECKERS, *points.names})))
+    class_name = name
+    if ":" not in name:
+        points = entry_points(group=GROUP)
+        if name in points.names:
+            class_name = points[name].value
+        elif name in REGISTER_CHECKS:
+            return replace(check_store, name=name, body=partial(check_registers, name))
+        else:
+            raise UnknownCheck(unknown("check", name, sorted({*CHECKERS, *points.names})))
     try:
-        kind: type[Check] = imported("check", name if ":" in name else points[name].value, Check)
+        kind: type[Check] = imported("check", class_name, Check)
     except ValueError as error:
         raise UnknownCheck(str(error)) from error
     return of_class(name, kind)

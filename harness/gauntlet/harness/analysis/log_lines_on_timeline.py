@@ -34,10 +34,20 @@ BINS = 240  # pieces of the time axis in which lines are counted
 _CLOCK_SLACK = 10**9  # ns by which a clock may have been set before or after the time in the fault's record
 
 _ID = re.compile(r'"local-member-id":"([0-9a-f]+)"')
-_TELLING = re.compile(
-    r"became (?:leader|follower)|(?:elected|lost|changed) leader|starting a new election|panic|fatal"
-    r"|starting an etcd server|closed etcd server|ready to serve|overloaded|took too long",
-    re.IGNORECASE,
+_TELLING = (
+    "became leader",
+    "became follower",
+    "elected leader",
+    "lost leader",
+    "changed leader",
+    "starting a new election",
+    "panic",
+    "fatal",
+    "starting an etcd server",
+    "closed etcd server",
+    "ready to serve",
+    "overloaded",
+    "took too long",
 )
 _COMPLAINT = re.compile(r"(?i:\b(?:warn|error|fatal|panic|fail))|^[WEF]\d{4} ")
 _COUNTED = re.compile(r"[0-9a-f]*\d[0-9a-f.:]*")
@@ -51,6 +61,12 @@ class Line(NamedTuple):
     warns: bool
     raw: str
     plain: bool = False  # a command's output, which need not be JSON
+
+    @property
+    def is_telling(self) -> bool:
+        """Whether the line is about an election, a start, an exit or an overload."""
+        lower = self.raw.lower()
+        return any(words in lower for words in _TELLING)
 
 
 class Shown(NamedTuple):
@@ -107,7 +123,7 @@ class Logs:
                 found[alike] = found[alike]._replace(times=found[alike].times + 1)
                 continue
             found[alike] = Shown(line.at_ns, line.member, line.warns, said, 1)
-            ranks[alike] = 0 if _TELLING.search(line.raw) else 1 if line.warns or line.plain else 2
+            ranks[alike] = 0 if line.is_telling else 1 if line.warns or line.plain else 2
         chosen = set(sorted(found, key=ranks.__getitem__)[:most])
         return [shown for alike, shown in found.items() if alike in chosen]
 
@@ -128,7 +144,7 @@ class Logs:
             line.member: [] for line in sorted(during, key=attrgetter("member"))
         }
         for (member, piece), lines in sorted(pieces.items()):
-            first = min(lines, key=lambda line: (not _TELLING.search(line.raw), not line.warns, line.at_ns))
+            first = min(lines, key=lambda line: (not line.is_telling, not line.warns, line.at_ns))
             warnings = sum(line.warns for line in lines)
             members[member].append([piece, len(lines), warnings, self._text(first)[:110]])
         return {"width_us": width / 1000, "members": members}

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import platform
 import subprocess
+from functools import cache
 from importlib.metadata import PackageNotFoundError, version
 from pathlib import Path
 
 
+@cache
 def gauntlet_version() -> str:
     try:
         return version("etcd-gauntlet")

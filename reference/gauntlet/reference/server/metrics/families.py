@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterable, Mapping
+from functools import lru_cache
 
 from gauntlet.reference.server.metrics.tally import Histogram
 from prometheus_client.metrics_core import Metric
@@ -57,13 +58,18 @@ def text(metrics: Iterable[Metric]) -> bytes:
         lines.append(f"# HELP {name} {_escape(metric.documentation)}\n")
         lines.append(f"# TYPE {name} {_KINDS.get(metric.type, metric.type)}\n")
         for sample in metric.samples:
-            labels = ",".join(
-                f'{key}="{_escape(value).replace(_QUOTE, _ESCAPED_QUOTE)}"'
-                for key, value in sorted(sample.labels.items(), key=_label_order)
-            )
-            braced = f"{{{labels}}}" if labels else ""
-            lines.append(f"{sample.name}{braced} {_number(sample.value)}\n")
+            lines.append(f"{sample.name}{_braced(tuple(sample.labels.items()))} {_number(sample.value)}\n")
     return "".join(lines).encode()
+
+
+@lru_cache(maxsize=8192)  # a page has thousands of samples, whose labels seldom change
+def _braced(labels: tuple[tuple[str, str], ...]) -> str:
+    """Renders a sample's labels as `{name="value",...}`, or as "" if it has none."""
+    pairs = ",".join(
+        f'{key}="{_escape(value).replace(_QUOTE, _ESCAPED_QUOTE)}"'
+        for key, value in sorted(labels, key=_label_order)
+    )
+    return f"{{{pairs}}}" if pairs else ""
 
 
 def _label_order(label: tuple[str, str]) -> tuple[bool, str]:
