@@ -41,7 +41,7 @@ def test_a_run_with_tls(tmp_path: Path) -> None:
     conclusive_run(plan, tmp_path).check()
 
 
-AS_IN_3_11_2 = """
+READS_ALTHOUGH_PAUSED = """
 from asyncio.selector_events import _SelectorTransport
 def add_reader(self, *arguments):
     if not self._closing:
@@ -50,9 +50,9 @@ _SelectorTransport._add_reader = add_reader
 """
 
 
-def test_links_work_on_the_python_of_debian_12(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Its asyncio begins to read a new connection although that was paused."""
-    (tmp_path / "sitecustomize.py").write_text(AS_IN_3_11_2)
+def test_links_work_on_a_loop_that_undoes_a_pause(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """uvloop begins to read a new connection although that was paused."""
+    (tmp_path / "sitecustomize.py").write_text(READS_ALTHOUGH_PAUSED)
     monkeypatch.setenv("PYTHONPATH", str(tmp_path), prepend=":")
     quiet = {"workload": "register", "faults": "none", "duration": 1, "rate": 100, "toxiproxy": "embedded"}
     conclusive_run(SHORT.changed(quiet), tmp_path).check()

@@ -83,6 +83,7 @@ def refuse_linux(event, arguments):
 for library in (fcntl, os, resource, select, signal, socket, time):
     for attribute in filter(ONLY_LINUX.match, dir(library)):
         delattr(library, attribute)
+os.process_cpu_count = os.cpu_count  # as where there is no sched_getaffinity
 selectors.DefaultSelector = selectors.PollSelector
 if "IMITATED_FILE_LIMIT" in os.environ:  # only in the first process, because children inherit a raised limit
     _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)

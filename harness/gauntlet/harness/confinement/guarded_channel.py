@@ -9,7 +9,7 @@ from gauntlet.api.messages import services
 from gauntlet.harness.confinement.request_allow_list import Guard, Refused
 from gauntlet.harness.transport.channel import Channel, ChannelStream, Dial, Metadata
 from gauntlet.harness.transport.gateway import as_json, gateway_path
-from google.protobuf import json_format
+from gauntlet.harness.transport.json_messages import parse_json
 
 _RPCS: Final = {gateway_path(path): path for path in services}
 _PAGES: Final = re.compile(r"/(version|metrics|health|(livez|readyz)(/\w+)?)(\?[\w=&]*)?")
@@ -37,10 +37,12 @@ def admit_http(guard: Guard, method: str, target: str, body: bytes | None) -> by
         raise Refused("is unknown to the guard")
     path = _RPCS[target]
     kind = services[path].request
+    message = kind()
     try:
-        request = json_format.Parse(body or b"{}", kind()).SerializeToString()
-    except (json_format.ParseError, ValueError) as error:
+        parse_json((body or b"{}").decode(), message, ignore_unknown_fields=False)
+    except ValueError as error:
         raise Refused("cannot be decoded", path) from error
+    request = message.SerializeToString()
     sent = guard.admit(path, request)
     return body if sent == request else as_json(kind.FromString(sent)).encode()
 

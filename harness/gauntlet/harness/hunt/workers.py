@@ -34,7 +34,7 @@ from gauntlet.harness.targets.base import PATIENCE
 from gauntlet.harness.tools.cancel_safe_asyncio import readable, shielded
 from gauntlet.harness.tools.die_with_parent import end_with
 from gauntlet.harness.tools.machine_load import cores
-from gauntlet.harness.tools.safe_python_launch import restore_environment, start_fork_server
+from gauntlet.harness.tools.safe_python_launch import no_fork_warning, restore_environment, start_fork_server
 from gauntlet.harness.tools.watchdog import scratch
 
 LONGEST: Final = 300.0  # seconds that a run may take beside its load, unless members are slow
@@ -145,7 +145,8 @@ class Workers:
         """
         ours, theirs = self._context.Pipe(duplex=False)
         process = self._context.Process(target=_live, args=(theirs, function, arguments), daemon=True)
-        process.start()
+        with no_fork_warning():
+            process.start()
         theirs.close()
         try:
             async with asyncio.timeout(seconds):

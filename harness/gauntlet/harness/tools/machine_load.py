@@ -23,8 +23,7 @@ def machine(now: datetime.datetime | None = None) -> dict[str, Any]:
 
 def cores() -> int:
     """Returns the number of CPU cores that this process may use."""
-    affinity = getattr(os, "sched_getaffinity", None)  # Linux only
-    return len(affinity(0)) if affinity is not None else os.cpu_count() or 1
+    return os.process_cpu_count() or 1
 
 
 def require_posix() -> None:

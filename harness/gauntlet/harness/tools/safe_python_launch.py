@@ -5,6 +5,9 @@ from __future__ import annotations
 
 import os
 import sys
+import warnings
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import Final
 
 _SAFE_PATH: Final = "PYTHONSAFEPATH"
@@ -31,6 +34,18 @@ def start_fork_server() -> None:
         forkserver.ensure_running()
     finally:
         restore_environment()
+
+
+@contextmanager
+def no_fork_warning() -> Iterator[None]:
+    """Keeps Python from warning that a process with several threads has forked.
+
+    Python also counts the threads of libraries, such as grpcio's, which prepare for a fork themselves. In a
+    suite whose warnings are errors, the warning would be raised after the child has started.
+    """
+    with warnings.catch_warnings():
+        warnings.filterwarnings("ignore", r".* is multi-threaded, use of fork\(\)", DeprecationWarning)
+        yield
 
 
 def restore_environment() -> None:

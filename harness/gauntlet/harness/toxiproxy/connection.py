@@ -275,7 +275,7 @@ class Connection:
 
     def _accepted(self, transport: asyncio.Transport) -> None:
         self.up.source = self.down.destination = transport
-        self._loop.call_soon(transport.pause_reading)  # Python 3.11.2 would undo a pause from here
+        self._loop.call_soon(transport.pause_reading)  # uvloop would undo a pause from here
         self._task = self._loop.create_task(self._dial(transport))
 
     async def _dial(self, client: asyncio.Transport) -> None:

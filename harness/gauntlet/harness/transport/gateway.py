@@ -14,6 +14,7 @@ from gauntlet.api.errors import Code, RpcError, classify
 from gauntlet.api.messages import services
 from gauntlet.harness.transport import http as http1
 from gauntlet.harness.transport.channel import ChannelStream, Metadata
+from gauntlet.harness.transport.json_messages import parse_json
 from gauntlet.harness.transport.tls import Tls
 from google.protobuf import json_format
 from google.protobuf.message import Message
@@ -233,8 +234,8 @@ def _load(text: str) -> dict[str, Any]:
 def _parse(text: str, kind: type[Message]) -> Message:
     message = kind()
     try:
-        json_format.Parse(text, message, ignore_unknown_fields=True)
-    except json_format.ParseError as error:
+        parse_json(text, message, ignore_unknown_fields=True)
+    except ValueError as error:
         raise RpcError(Code.INTERNAL, f"the response is not a {kind.__name__}: {error}") from error
     return message
 

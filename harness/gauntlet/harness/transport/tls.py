@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ctypes
 import os
 import ssl
 from collections.abc import Iterator
@@ -10,6 +11,7 @@ from dataclasses import dataclass
 from tempfile import NamedTemporaryFile
 
 _OPEN_FILES = "/proc/self/fd"
+_MFD_CLOEXEC = 1
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,8 +52,8 @@ def accept_any_server(context: ssl.SSLContext) -> None:
 @contextmanager
 def _as_a_file(content: bytes) -> Iterator[str]:
     """Yields the path of a file with this content. On Linux it is in memory, and needs no writable folder."""
-    if hasattr(os, "memfd_create") and os.path.isdir(_OPEN_FILES):
-        with open(os.memfd_create("certificate"), "wb") as in_memory:
+    if (descriptor := _new_file_in_memory()) is not None:
+        with open(descriptor, "wb") as in_memory:
             in_memory.write(content)
             in_memory.flush()
             yield f"{_OPEN_FILES}/{in_memory.fileno()}"
@@ -60,3 +62,17 @@ def _as_a_file(content: bytes) -> Iterator[str]:
             on_disk.write(content)
             on_disk.flush()
             yield on_disk.name
+
+
+def _new_file_in_memory() -> int | None:
+    """Returns the descriptor of an empty file in memory, or None if the system offers none.
+
+    It asks the C library, because conda's builds of Python lack `os.memfd_create`.
+    """
+    if not os.path.isdir(_OPEN_FILES):
+        return None
+    create = getattr(ctypes.CDLL(None), "memfd_create", None)
+    if create is None:
+        return None
+    descriptor: int = create(b"certificate", _MFD_CLOEXEC)
+    return descriptor if descriptor >= 0 else None

@@ -20,7 +20,7 @@ DURABLE = {
     "O_DSYNC": ("os.O_DSYNC", "os.pwrite(fd, NEW, 10)"),
     "O_SYNC, opened later": ("0", "os.pwrite(os.open(name, os.O_RDWR | os.O_SYNC), NEW, 10)"),
     "a duplicate": ("os.O_DSYNC", "os.lseek(os.dup(fd), 10, 0); os.write(fd, NEW)"),
-    "RWF_DSYNC": ("0", "os.pwritev(fd, [NEW], 10, os.RWF_DSYNC)"),
+    "RWF_DSYNC": ("0", "write_with_rwf_dsync(fd, NEW, 10)"),
     "O_APPEND": ("os.O_APPEND", "os.pwrite(fd, NEW, 0); os.fsync(fd)"),
     "F_SETFL": ("0", "fcntl.fcntl(fd, fcntl.F_SETFL, os.O_APPEND); os.write(fd, NEW); os.fsync(fd)"),
     "a read": ("0", "os.read(fd, 4); os.readv(fd, [bytearray(6)]); os.write(fd, NEW); os.fsync(fd)"),
@@ -38,6 +38,9 @@ UNSEEN = {
 }
 WRITER = """
 import ctypes, fcntl, mmap, os, signal, time
+def write_with_rwf_dsync(fd, data, offset):  # conda's Python has no os.RWF_DSYNC
+    vector = (ctypes.c_void_p * 2)(ctypes.cast(data, ctypes.c_void_p), len(data))
+    assert ctypes.CDLL(None).pwritev2(fd, vector, 1, ctypes.c_long(offset), 2) == len(data)
 NEW, ways = {new!r}, {ways!r}
 opened = [(name, os.open(name, 2 | eval(flags)), os.open(name, 2)) for name, (flags, _) in ways.items()]
 print("ready", flush=True)

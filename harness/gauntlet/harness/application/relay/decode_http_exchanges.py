@@ -28,7 +28,7 @@ from gauntlet.api.wire.json_values import JsonValues
 from gauntlet.api.wire.protojson import JsonError, read_message
 from gauntlet.harness.application.relay.record_calls import Call, Caller, Undecodable
 from gauntlet.harness.transport.gateway import gateway_path
-from google.protobuf import json_format
+from gauntlet.harness.transport.json_messages import fill_message
 from google.protobuf.message import DecodeError
 
 Headers = Mapping[str, str]
@@ -42,7 +42,7 @@ _GATEWAY: Final = {gateway_path(path): path for path in services}
 _ALIASES: Final = re.compile(r"^/v3(alpha|beta)?/(kv/(?=lease/))?")
 _SOCKET_TOKEN: Final = re.compile(r"(?:^Bearer, *|[ ;]token=)([^; ]+)")
 _MALFORMED: Final = (
-    *(Undecodable, DecodeError, json_format.ParseError, RpcError, zlib.error),
+    *(Undecodable, DecodeError, RpcError, zlib.error),
     *(JsonError, ValueError, TypeError, RecursionError),
 )
 
@@ -232,7 +232,7 @@ class _Json(Exchange):
             self._end(error)
             return
         message = call.method.response()
-        json_format.ParseDict(_object(value.get("result", value)), message, ignore_unknown_fields=True)
+        fill_message(_object(value.get("result", value)), message, ignore_unknown_fields=True)
         self._unanswered -= getattr(message, "created", True)
         if self._malformed and self._unanswered < 0:
             raise Undecodable("a malformed message")

@@ -363,8 +363,13 @@ def _workers(count: int) -> Executor:
     from concurrent.futures import ProcessPoolExecutor
     from multiprocessing import get_context
 
+    from gauntlet.harness.tools.safe_python_launch import no_fork_warning
+
     forking = get_context("fork")  # the other methods start Python with the working directory on its path
-    return ProcessPoolExecutor(count, forking, ignore)
+    pool = ProcessPoolExecutor(count, forking, ignore)
+    with no_fork_warning():
+        pool.submit(int)  # the first task forks all workers
+    return pool
 
 
 def _write_certificate(path: Path, history: Saved, judged: Judged) -> None:
