@@ -5,6 +5,7 @@
 from __future__ import annotations
 
 from enum import StrEnum, unique
+from functools import cached_property
 from typing import Self
 
 from gauntlet.checkers.properties import APPLICATION, Property
@@ -32,7 +33,7 @@ class Code(StrEnum):
         code._value_, code.violates = label, violates
         return code
 
-    @property
+    @cached_property
     def id(self) -> str:
         """The code as it is spelled in results.json, such as `stale-response`."""
         return self.name.lower().replace("_", "-")

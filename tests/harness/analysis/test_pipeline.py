@@ -24,7 +24,7 @@ from porcupine.history import Operation, Outcome
 
 @pytest.fixture(scope="module")
 def broken(tmp_path_factory):
-    plan = Plan("simulated", "lost-apply", faults="none", duration=2.0, rate=100.0, seed=2)
+    plan = Plan("simulated", "lost-apply", faults="none", duration=2.0, rate=60.0, seed=2)
     return asyncio.run(record(plan, tmp_path_factory.mktemp("pipeline") / "run"))
 
 

@@ -205,7 +205,7 @@ def test_only_the_required_properties_decide(tmp_path, capsys, require, exit_cod
 def test_an_unknown_property_is_refused_with_the_one_that_was_meant(tmp_path):
     with pytest.raises(PlanError, match="did you mean leases"):
         run(tmp_path, require=["locks"])
-    assert call(["recheck", str(run(tmp_path).directory.path), "--require", "speed"]) == 3
+    assert call(["recheck", str(run(tmp_path, nodes=1).directory.path), "--require", "speed"]) == 3
 
 
 class Never(Check):
@@ -219,10 +219,10 @@ class Never(Check):
 
 def test_a_users_check_is_a_property_of_its_own(tmp_path):
     name = f"{Never.__module__}:Never"
-    result = run(tmp_path, checks=[Never])
+    result = run(tmp_path, nodes=1, checks=[Never])
     assert (result.exit_code, states(result)[name], states(result)["revisions"]) == (1, "violated", "held")
-    assert run(tmp_path, checks=[Never], require=["linearizability"]).exit_code == 0
-    assert run(tmp_path, checks=[Never], require=[name]).exit_code == 1
+    assert run(tmp_path, nodes=1, checks=[Never], require=["linearizability"]).exit_code == 0
+    assert run(tmp_path, nodes=1, checks=[Never], require=[name]).exit_code == 1
 
 
 class OnlyWatched(Register):

@@ -161,7 +161,8 @@ def test_following_the_advice_gives_a_pass(changes, tmp_path):
 
 @pytest.mark.parametrize("name", ["durability", "availability", "leases", "administration"])
 def test_following_the_advice_tests_a_required_property(name, tmp_path):
-    plan = SMALL.changed({"require": [name], "unattended": True, "duration": 4, "rate": 20})
+    nodes = 3 if name == "availability" else 1
+    plan = SMALL.changed({"require": [name], "nodes": nodes, "unattended": True, "duration": 4, "rate": 20})
     assert assert_each_advice_helps(plan, tmp_path).startswith(f"{name} is required, but was not tested")
 
 

@@ -15,6 +15,7 @@ from gauntlet.api.errors import Code, RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.analysis.examine_command_verdict import examine_alone, verdict_of
 from gauntlet.harness.engine.progress import Observer
+from gauntlet.harness.engine.steps import final_checks
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.records.external_cluster_status import (
     Comparison,
@@ -47,6 +48,7 @@ BY_POD, SERVICE, READY_PODS, NO_METRICS, FORWARD = WAYS = (
 )
 FORWARDED, VICTIM = "m1", "m2"
 FEW_HEARTBEATS = "--heartbeat-interval=200"  # they take most of the CPU of these idle clusters
+NOTICE_SECONDS = 7  # for an election, and for the peers to notice a change
 
 
 class Pods:
@@ -155,6 +157,7 @@ class Pods:
 
 @pytest.fixture
 def pods_of(tmp_path, monkeypatch):
+    monkeypatch.setattr(final_checks, "_LOOK_AGAIN", 3.0)  # while it waits 30 s for a voter that stays away
     request = http.request
 
     async def without_metrics(address, method, path, **options):
@@ -192,7 +195,7 @@ def examined(pods_of, size, way, state):
     async def main():
         async with pods_of(size, way) as pods:
             await state(pods)
-            await asyncio.sleep(10)  # for an election, and for the peers to notice
+            await asyncio.sleep(NOTICE_SECONDS)
             return (await examine_alone(attach(pods.target, Terms())))[0]
 
     return asyncio.run(main())
@@ -240,7 +243,7 @@ def test_a_voter_that_was_left_out_is_named_and_fails_only_if_it_is_down(pods_of
     async def main():
         async with pods_of(3, BY_POD) as pods:
             await state(pods)
-            await asyncio.sleep(10)
+            await asyncio.sleep(NOTICE_SECONDS)
             pods.given.remove(VICTIM)
             return verdict_of((await examine_alone(attach(pods.target, Terms())))[0])
 
@@ -309,7 +312,6 @@ def run_beside(pods_of, folder, size, way, change, before=None, duration=14):
         async with pods_of(size, way) as pods:
             if before is not None:
                 await before(pods)
-                await asyncio.sleep(10)
             observer = Changing(lambda: change(pods))
             light = {"workload": "register", "clients": 3, "rate": 5, "seed": 1}
             plan = Plan(target=pods.target, faults="none", duration=duration, max_outage=6, **light)
@@ -363,7 +365,7 @@ def test_a_run_judges_a_change_alike_by_every_way(pods_of, tmp_path, change, way
 
 
 def test_a_removal_passes_and_shows_what_it_has_cost(pods_of, tmp_path):
-    summary = summary_of(run_beside(pods_of, tmp_path, 3, READY_PODS, Pods.remove_a_member))
+    summary = summary_of(run_beside(pods_of, tmp_path, 3, READY_PODS, Pods.remove_a_member, duration=8))
     assert summary.setting[-2:] == [
         ("margin", "before, 3 of 3 voters serving: the cluster can lose 1"),
         ("", "after, 2 of 2 voters serving: the cluster can lose none"),
@@ -375,7 +377,11 @@ def test_a_removal_passes_and_shows_what_it_has_cost(pods_of, tmp_path):
 @pytest.mark.nightly
 @pytest.mark.parametrize("way", WAYS[1:])
 def test_a_voter_that_was_down_from_the_start_is_no_pass(pods_of, tmp_path, way):
-    result = run_beside(pods_of, tmp_path, 3, way, Pods.stay, before=Pods.kill_a_member)
+    async def kill_a_member(pods):
+        await pods.kill_a_member()
+        await asyncio.sleep(NOTICE_SECONDS)
+
+    result = run_beside(pods_of, tmp_path, 3, way, Pods.stay, before=kill_a_member)
     assert (result.verdict, f"after a wait of 30 s, {VICTIM} " in result.headline) == ("unknown", True)
 
 
@@ -415,7 +421,8 @@ def test_a_departed_endpoint_is_examined_if_a_voter_serves_there_at_the_end(
         state_of(target).departed = frozenset([VICTIM])
 
     monkeypatch.setattr("gauntlet.harness.engine.steps.connect.follow_departures", depart)
-    result = run_beside(pods_of, tmp_path, 3, BY_POD, Pods.stay if returns else Pods.remove_a_member)
+    change = Pods.stay if returns else Pods.remove_a_member
+    result = run_beside(pods_of, tmp_path, 3, BY_POD, change, duration=8)
     hashes = next(check for check in result.record.checks if check.name == "hashes")
     assert (result.verdict, VICTIM in hashes.details["members"]) == ("valid", returns)
 

@@ -14,7 +14,8 @@ from gauntlet.reference.apply import operations
 from gauntlet.workloads import Workload, beside, step
 from gauntlet.workloads.register import Register
 
-LIGHT = {"target": "simulated", "faults": "none", "rate": 30, "clients": 3, "duration": 4, "seed": 1}
+LIGHT = {"target": "simulated", "nodes": 1, "faults": "none", "seed": 1}
+LIGHT |= {"rate": 30, "clients": 3, "duration": 4}
 LIGHT |= {"unattended": True}
 
 

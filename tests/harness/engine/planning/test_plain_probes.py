@@ -18,7 +18,7 @@ from gauntlet.workloads.chase import Chaser
 from gauntlet.workloads.plain_chase import PlainChaser
 
 LIGHT = {"target": "simulated", "workload": "register", "faults": "none", "seed": 1}
-LIGHT |= {"clients": 3, "rate": 60, "duration": 3}
+LIGHT |= {"clients": 3, "rate": 40, "duration": 3}
 SINGLE, REPLICATED = "command:true {port}", "command:true {port} {cluster}"
 
 
