@@ -290,7 +290,7 @@ impl Part<'_> {
             if !whole {
                 return View::Text(state.first().map_or(String::new(), |&number| text(number)));
             }
-            let filled = map.keys.iter().zip(state.iter()).filter(|(_, &number)| number != 0);
+            let filled = map.keys.iter().zip(state.iter()).filter(|&(_, &number)| number != 0);
             View::Entries(filled.map(|(&key, &number)| (key, Some(text(number)))).collect())
         })
     }
