@@ -2,7 +2,7 @@
 
 import pytest
 from gauntlet.api.messages import etcdserverpb as pb
-from gauntlet.harness.transport.json_messages import parse_json
+from gauntlet.harness.transport.json_messages import fill_message, parse_json
 from google.protobuf import json_format
 
 
@@ -13,12 +13,12 @@ def test_bytes_in_the_standard_alphabet_are_read_at_every_depth(proto_names):
     sent = pb.TxnRequest(success=[pb.RequestOp(request_txn=pb.TxnRequest(failure=[delete]))])
     text = json_format.MessageToJson(sent, preserving_proto_field_name=proto_names)
     assert "+//+" in text
-    parse_json(text, read := pb.TxnRequest(), ignore_unknown_fields=False)
+    fill_message(parse_json(text), read := pb.TxnRequest(), ignore_unknown_fields=False)
     assert read == sent
 
 
 def test_a_string_keeps_those_characters():
-    parse_json('{"name": "a+b/c", "new": 1}', read := pb.AuthRoleAddRequest(), ignore_unknown_fields=True)
+    fill_message({"name": "a+b/c", "new": 1}, read := pb.AuthRoleAddRequest(), ignore_unknown_fields=True)
     assert read.name == "a+b/c"
 
 
@@ -38,4 +38,4 @@ def test_a_string_keeps_those_characters():
 )
 def test_anything_else_is_a_value_error(text):
     with pytest.raises(ValueError):
-        parse_json(text, pb.PutRequest(), ignore_unknown_fields=False)
+        fill_message(parse_json(text), pb.PutRequest(), ignore_unknown_fields=False)

@@ -9,7 +9,7 @@ from gauntlet.api.messages import services
 from gauntlet.harness.confinement.request_allow_list import Guard, Refused
 from gauntlet.harness.transport.channel import Channel, ChannelStream, Dial, Metadata
 from gauntlet.harness.transport.gateway import as_json, gateway_path
-from gauntlet.harness.transport.json_messages import parse_json
+from gauntlet.harness.transport.json_messages import fill_message, parse_json
 
 _RPCS: Final = {gateway_path(path): path for path in services}
 _PAGES: Final = re.compile(r"/(version|metrics|health|(livez|readyz)(/\w+)?)(\?[\w=&]*)?")
@@ -39,7 +39,7 @@ def admit_http(guard: Guard, method: str, target: str, body: bytes | None) -> by
     kind = services[path].request
     message = kind()
     try:
-        parse_json((body or b"{}").decode(), message, ignore_unknown_fields=False)
+        fill_message(parse_json((body or b"{}").decode()), message, ignore_unknown_fields=False)
     except ValueError as error:
         raise Refused("cannot be decoded", path) from error
     request = message.SerializeToString()

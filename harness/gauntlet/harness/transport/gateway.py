@@ -14,7 +14,7 @@ from gauntlet.api.errors import Code, RpcError, classify
 from gauntlet.api.messages import services
 from gauntlet.harness.transport import http as http1
 from gauntlet.harness.transport.channel import ChannelStream, Metadata
-from gauntlet.harness.transport.json_messages import parse_json
+from gauntlet.harness.transport.json_messages import fill_message, parse_json
 from gauntlet.harness.transport.tls import Tls
 from google.protobuf import json_format
 from google.protobuf.message import Message
@@ -96,7 +96,7 @@ class GatewayChannel:
             raise RpcError(Code.UNAVAILABLE, f"the connection broke: {error}") from error
         if answer.status != 200:
             _refuse(answer.status, answer.text, path)
-        return _parse(answer.text, method.response).SerializeToString()
+        return _parse(_load(answer.text), method.response).SerializeToString()
 
     async def stream(self, path: str, timeout: float | None, metadata: Metadata) -> ChannelStream:
         try:
@@ -171,7 +171,7 @@ class _WebSocket:
         found = _load(text)
         if "error" in found or found.keys() >= {"code", "message"}:  # the second where it has no such stream
             _refuse(400, json.dumps(found.get("error", found)), self._path)
-        return _parse(json.dumps(found.get("result", found)), self._method.response).SerializeToString()
+        return _parse(found.get("result", found), self._method.response).SerializeToString()
 
     def cancel(self) -> None:
         self._ended = True
@@ -223,7 +223,7 @@ def _socket_headers(metadata: Metadata) -> dict[str, str]:
 
 def _load(text: str) -> dict[str, Any]:
     try:
-        found = json.loads(text)
+        found = parse_json(text)
     except ValueError:
         found = None
     if not isinstance(found, dict):
@@ -231,10 +231,10 @@ def _load(text: str) -> dict[str, Any]:
     return found
 
 
-def _parse(text: str, kind: type[Message]) -> Message:
+def _parse(value: Any, kind: type[Message]) -> Message:
     message = kind()
     try:
-        parse_json(text, message, ignore_unknown_fields=True)
+        fill_message(value, message, ignore_unknown_fields=True)
     except ValueError as error:
         raise RpcError(Code.INTERNAL, f"the response is not a {kind.__name__}: {error}") from error
     return message

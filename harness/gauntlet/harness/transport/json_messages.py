@@ -7,6 +7,7 @@ the URL alphabet, which warns of "+" and "/" and is going to discard them. So th
 from __future__ import annotations
 
 import json
+from functools import cache
 from typing import Any
 
 from google.protobuf import json_format
@@ -14,13 +15,12 @@ from google.protobuf.descriptor import FieldDescriptor
 from google.protobuf.message import Message
 
 
-def parse_json(text: str, message: Message, *, ignore_unknown_fields: bool) -> None:
-    """Fills `message` from a JSON text. Raises ValueError if the text is no such message."""
+def parse_json(text: str) -> Any:
+    """Parses a JSON text. Raises ValueError if it is malformed, or if an object has a name twice."""
     try:
-        value = json.loads(text, object_pairs_hook=_without_duplicates)
+        return json.loads(text, object_pairs_hook=_without_duplicates)
     except RecursionError:
         raise ValueError("the JSON is nested too deeply") from None
-    fill_message(value, message, ignore_unknown_fields=ignore_unknown_fields)
 
 
 def fill_message(value: Any, message: Message, *, ignore_unknown_fields: bool) -> None:
@@ -42,10 +42,15 @@ def _without_duplicates(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
 
 def _in_url_alphabet(fields: dict[str, Any], descriptor: Any) -> dict[str, Any]:
     """Returns a copy of a message's JSON object in which all bytes are in base64's URL alphabet."""
-    known = {name: field for field in descriptor.fields for name in (field.name, field.json_name)}
+    known = _fields_by_name(descriptor)
     return {
         name: _translated(value, known[name]) if name in known else value for name, value in fields.items()
     }
+
+
+@cache
+def _fields_by_name(descriptor: Any) -> dict[str, FieldDescriptor]:
+    return {name: field for field in descriptor.fields for name in (field.name, field.json_name)}
 
 
 def _translated(value: Any, field: FieldDescriptor) -> Any:

@@ -232,7 +232,7 @@ class _Json(Exchange):
             self._end(error)
             return
         message = call.method.response()
-        fill_message(_object(value.get("result", value)), message, ignore_unknown_fields=True)
+        fill_message(value.get("result", value), message, ignore_unknown_fields=True)
         self._unanswered -= getattr(message, "created", True)
         if self._malformed and self._unanswered < 0:
             raise Undecodable("a malformed message")
