@@ -229,13 +229,18 @@ def test_root_logs_in_again_if_the_token_that_its_clients_share_has_ended_too():
 
 
 @pytest.mark.integration
-@pytest.mark.parametrize(("refused", "hashable"), [("Election/Leader", 2), ("Lease/LeaseRevoke", 4)])
-def test_hashes_are_compared_until_an_audit_has_used_leases_that_the_store_chose(refused, hashable):
-    steps = [call("KV/Put", key=b"a"), call(refused), Audit(), call("Maintenance/HashKV")]
-    script = Script([Entry(step, 0, 0) for step in steps], SEED, flags=generate_rounds._QUICK_ELECTIONS)
-    judgement = asyncio.run(Search(["reference", "reference"]).judge(script))
-    assert not judgement.failure
-    assert [trial.player.hashable for trial in judgement.trials] == [hashable, hashable]
+@pytest.mark.needs("go")
+def test_an_audit_writes_the_same_on_both_targets_of_a_comparison():
+    """A repeated Proclaim would be observed, which a known bug forbids on etcd, but not on the node."""
+    refused = [call("Election/Proclaim"), call("Election/Leader"), call("Lease/LeaseRevoke")]
+    steps = [call("KV/Put", key=b"a"), SwitchAuth(True), *refused, Audit(), call("Maintenance/HashKV")]
+    flags = ("--bcrypt-cost=4", *generate_rounds._QUICK_ELECTIONS)
+    search = Search(["reference", "etcd:3.7.4"])
+    script = search.suited(Script([Entry(step, 0, 0) for step in steps], SEED, flags=flags))
+    judgement = asyncio.run(search.judge(script))
+    assert (judgement.failure, judgement.undecided) == ("", "")
+    ours, theirs = (trial.player.outcomes[-1] for trial in judgement.trials)
+    assert (ours.hash, ours.hash_revision) == (theirs.hash, theirs.hash_revision)
 
 
 @pytest.mark.integration

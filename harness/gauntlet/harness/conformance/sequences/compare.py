@@ -14,7 +14,7 @@ from gauntlet.api import errors
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.conformance.normalise import Normaliser
 from gauntlet.harness.conformance.sequences.single_run import Trial
-from gauntlet.harness.conformance.sequences.steps import Call, Script, Step
+from gauntlet.harness.conformance.sequences.steps import Audit, Call, Script, Step
 from gauntlet.harness.faults.fault import ROOT
 from gauntlet.harness.known_bugs.matching import meets
 from gauntlet.harness.known_bugs.table import KNOWN_BUGS
@@ -38,16 +38,20 @@ class Difference(NamedTuple):
 
 
 def for_any_release(script: Script) -> Script:
-    """Returns the script without the requests that are avoided on any release because of a known bug.
+    """Returns the script without the requests that only one target of a comparison might get.
 
-    Both targets of a comparison then get the same requests.
+    These are the requests that are avoided on any release because of a known bug, and those with which an
+    audit repeats failed RPCs. The latter write, and depend on timing and on the release. The audit at the end
+    of the run, which is not compared, still sends them.
     """
     is_avoided = meets(KNOWN_BUGS)
-    entries = [
-        entry
-        for entry in script.entries
-        if not (isinstance(step := entry.step, Call) and is_avoided(step.rpc, step.request, step.user))
-    ]
+    entries = []
+    for entry in script.entries:
+        step = entry.step
+        if isinstance(step, Audit):
+            entries.append(replace(entry, step=replace(step, repeats=False)))
+        elif not (isinstance(step, Call) and is_avoided(step.rpc, step.request, step.user)):
+            entries.append(entry)
     return replace(script, entries=entries)
 
 
@@ -57,20 +61,17 @@ def first_difference(script: Script, one: Trial, other: Trial) -> Difference | N
     The search stops at the first step whose effect is uncertain on either target.
     """
     steps = script.steps[: min(one.player.exact, other.player.exact)]
-    hashable = min(one.player.hashable, other.player.hashable)
-    texts = (_texts(steps, trial.player.outcomes, script.nodes, hashable) for trial in (one, other))
+    texts = (_texts(steps, trial.player.outcomes, script.nodes) for trial in (one, other))
     for taken, (left, right) in enumerate(zip(*texts, strict=False), start=1):
         if left != right:
             return Difference(taken, (left, right))
     return None
 
 
-def _texts(steps: Sequence[Step], outcomes: Sequence[object], nodes: int, hashable: int) -> Iterator[str]:
+def _texts(steps: Sequence[Step], outcomes: Sequence[object], nodes: int) -> Iterator[str]:
     names = Normaliser(0)
     names.shows_hashes = True
-    for position, (step, outcome) in enumerate(zip(steps, outcomes, strict=False)):
-        if position == hashable:
-            names.shows_hashes = False
+    for step, outcome in zip(steps, outcomes, strict=False):
         if isinstance(outcome, pb.LeaseGrantResponse):
             names.known_leases.add(outcome.ID)
         if isinstance(step, Call) and _is_left_open(step, nodes):

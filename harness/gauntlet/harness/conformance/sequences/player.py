@@ -86,7 +86,6 @@ class Player:
     `outcomes` has an item for each executed step: its response, its error, or None if it has neither.
     `began_ns` has the time at which each step began, by the history's clock.
     `exact` is the number of steps before the first whose effect is uncertain.
-    `hashable` is the number of steps before an audit put IDs of the store's choice into the history of keys.
     `complaint` describes a violation that a step found and that no check of a history could find.
     `omissions` says in words what the target did not allow, or what did not happen as planned.
     `effective` has the positions of the steps whose fault took effect.
@@ -96,7 +95,7 @@ class Player:
         self._script, self._steps, self._random = script, script.steps, Random(script.seed)
         self.outcomes: list[object] = []
         self.began_ns: list[int] = []
-        self.exact = self.hashable = len(self._steps)
+        self.exact = len(self._steps)
         self.complaint = ""
         self.omissions = dict.fromkeys(script.omissions)
         self.effective: list[int] = []
@@ -238,9 +237,7 @@ class Player:
                 # The checks do not see an observer that got nothing, so they could not recognize etcd#17502.
                 await ended(*(task for task, client in self._observers.items() if not client.answered))
                 await self._live.audit.look()
-                await self._live.audit.use(self._reachable(step.member))
-                if self._live.audit.has_contended:
-                    self.hashable = min(self.hashable, len(self.outcomes))
+                await self._live.audit.use(self._reachable(step.member), repeats=step.repeats)
         return None
 
     def _reachable(self, member: str) -> str:

@@ -295,10 +295,12 @@ class End:
 class Audit:
     """A step that reads and uses all replicated state at every member, to reveal any damage.
 
-    The past events of `member`, the member under test, are also watched again.
+    The past events of `member`, the member under test, are also watched again. With `repeats`, every RPC
+    whose last call has failed is tried again.
     """
 
     member: str = FIRST
+    repeats: bool = True
 
     def __str__(self) -> str:
         return f"audit, after the recovery of {self.member}"

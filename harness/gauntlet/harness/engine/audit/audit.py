@@ -50,13 +50,6 @@ class Audit:
         return self._steps.are_out_of_step or self._has_failed
 
     @property
-    def has_contended(self) -> bool:
-        """Whether the audit has tried a lock or an election, whose keys contain lease IDs that the store
-        chose.
-        """
-        return self._services is not None and self._services.has_contended
-
-    @property
     def _has_failed(self) -> bool:
         return any(trial.has_failed for trial in self._recorded)
 
@@ -68,18 +61,20 @@ class Audit:
         services = self._connected()
         await self._take(services, self._steps.reads(services))
 
-    async def use(self, member: str) -> None:
+    async def use(self, member: str, repeats: bool = True) -> None:
         """Exercises every member to expose damaged data: compares their hashes, then writes, watches and
         scans.
 
         Call it after the read-only pass (`look`), because a write could hide a loss. `member` is the one that
-        was under test. Its past events are watched again.
+        was under test. Its past events are watched again. With `repeats`, every RPC whose last call has
+        failed is tried again.
         """
         services = self._connected()
         await self._take(services, await self._steps.compare(services))
         await self._take(services, self._steps.uses(services, replayed=[member]))
         await self._take(services, self._steps.scans(services))
-        await self._take(services, self._steps.repeats(services))
+        if repeats:
+            await self._take(services, self._steps.repeats(services))
         await self._take(services, await self._steps.compare(services))
 
     def after_phase(self, faults: Collection[Mapping[str, Any]]) -> None:

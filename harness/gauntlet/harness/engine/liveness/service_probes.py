@@ -88,7 +88,6 @@ class Services:
         self.at = {member: pair[0] for member, pair in clients.items()}
         self._keys = (f"{run.prefix}/{area}/{number}" for number in itertools.count())
         self._expiring = ""  # the key of a short lease
-        self.has_contended = False  # for a lock or in an election
 
     def owed(self) -> Iterator[Service]:
         calls, plan = self.usage.calls, self._run.plan
@@ -326,7 +325,6 @@ class Services:
         await together(self._new_watch(member, notify=True) for member in self.at)
 
     async def _contender(self, etcd: Client, name: str) -> ByService:
-        self.has_contended = True
         return ByService(etcd, name, await etcd.grant(LONG_TTL))
 
     async def _campaign(self, candidate: ByService) -> None:
