@@ -328,13 +328,13 @@ def test_the_harness_has_no_import_cycle():
 
 def harness_lines(pattern, outside):
     """The lines of the harness that match, outside these folders."""
-    found = []
+    found, search = [], re.compile(pattern).search
     for name, path in MODULES:
         if within(name, "gauntlet.harness") and not any(
             within(name, f"gauntlet.harness.{folder}") for folder in outside
         ):
             lines = path.read_text().splitlines()
-            found += [f"{name}: {line.strip()}" for line in lines if re.search(pattern, line)]
+            found += [f"{name}: {line.strip()}" for line in lines if search(line)]
     return found
 
 

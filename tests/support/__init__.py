@@ -24,6 +24,8 @@ from support.needs import need
 from support.tiers import retried
 
 REFERENCE = [sys.executable, "-m", "gauntlet.reference.server.main"]
+# For a pytest that runs inside a test: looking for all other plugins would take longer than its work.
+ONLY_OUR_PLUGIN = ["--disable-plugin-autoload", "-p", "gauntlet", "--assert=plain"]
 # Seconds. Nothing takes so long: only a machine with much else to do comes near it.
 DEADLINE = 60.0
 PUBLIC = Path(__file__).parents[2] / (os.environ.get("GAUNTLET_PUBLIC_FILES") or "../shared/public")

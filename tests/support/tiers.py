@@ -16,7 +16,7 @@ from __future__ import annotations
 import argparse
 import os
 import re
-import sys
+import subprocess
 import zlib
 from collections import Counter, defaultdict
 from collections.abc import Iterator
@@ -63,13 +63,22 @@ def tries(most: int) -> Iterator[int]:
         yield number
 
 
-def _audit(event: str, arguments: tuple) -> None:
-    if event == "subprocess.Popen":
-        words = arguments[1] if isinstance(arguments[1], list | tuple) else [arguments[1]]
+def _notice_processes(patch):
+    """Notes in `_started` what starts a process. An audit hook could too, but slows down all other code."""
+    start, system = subprocess.Popen.__init__, os.system
+
+    def noted_start(process, args, *others, **options):
+        words = args if isinstance(args, list | tuple) else [args]
         if not _PROBES.search(command := " ".join(map(str, words))):
             _started.append(command)
-    elif event in ("os.fork", "os.forkpty", "os.system"):
-        _started.append(event)
+        start(process, args, *others, **options)
+
+    def noted_system(command):
+        _started.append(command)
+        return system(command)
+
+    patch.setattr(subprocess.Popen, "__init__", noted_start)
+    patch.setattr(os, "system", noted_system)
 
 
 def pytest_addoption(parser):
@@ -103,7 +112,7 @@ def _dealt_to(number, shards, items):
 
 
 def pytest_configure(config):
-    sys.addaudithook(_audit)
+    os.register_at_fork(before=lambda: _started.append("a fork"))
     for line in (
         "smoke: in the tier unit, although it starts processes",
         "integration: in the tier of processes, clusters and other programs",
@@ -164,9 +173,11 @@ def _skip_sync(descriptor):
 
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_protocol(item):
-    """Unit tests do not sync files to the machine's disk. None of them can observe that, and it is slow."""
+    """Watches that a unit test starts no process. It also syncs no files to the machine's disk, which is slow
+    and which none of them can observe."""
     with pytest.MonkeyPatch.context() as patch:
         if _starts_no_process(item):
+            _notice_processes(patch)
             for name in ("fsync", "fdatasync"):
                 if hasattr(os, name):
                     patch.setattr(os, name, _skip_sync)

@@ -46,6 +46,7 @@ ABOUT = {
 }
 CLOSED = Cell("put", 1, SIZES, callers=100)
 ONCE = Cell("restart", 1, SIZES)
+MANY_LATENCIES = encoded([0.001] * 10_000)
 
 
 def opened(rate: float) -> Cell:
@@ -58,7 +59,7 @@ def results(figures: dict[str, dict[Cell, dict[str, Sequence[float]]]]) -> Resul
     for target, cells in figures.items():
         for cell, named in cells.items():
             for number, values in enumerate(zip(*named.values(), strict=True), 1):
-                latencies = encoded([0.001] * 10_000) if not cell.once else b""
+                latencies = MANY_LATENCIES if not cell.once else b""
                 samples.append(Sample(cell, target, number, dict(zip(named, values, strict=True)), latencies))
     return Results(ABOUT, list(figures), samples)
 

@@ -20,6 +20,7 @@ from gauntlet.harness.known_bugs.table import SPOILING
 from gauntlet.harness.settings.options import OPTIONS
 from gauntlet.harness.settings.pytest_layers import for_test
 from gauntlet.harness.settings.pytest_options import PYTEST_OPTIONS, option_name, setting
+from support import ONLY_OUR_PLUGIN
 
 pytest_plugins = ["pytester"]
 
@@ -398,7 +399,7 @@ def test_only_examine_takes_etcdctls_cluster(monkeypatch, capsys, line, store, t
 def test_an_option_of_pytest(pytester, name):
     def parse(*texts):
         words = [f"{option_name(name)}={text}" for text in texts]
-        config = pytester.parseconfig("--disable-plugin-autoload", "-p", "gauntlet", *words)
+        config = pytester.parseconfig(*ONLY_OUR_PLUGIN, *words)
         resolved = for_test(config)
         return resolved.values.get(name, setting(config, name)), "\n".join(resolved.notes())
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import io
-import os
 import re
 import time
 from collections.abc import Iterator
@@ -30,7 +29,7 @@ def until(file: io.StringIO, pattern: str) -> str:
     deadline = time.monotonic() + 20
     while not re.search(pattern, file.getvalue()):
         assert time.monotonic() < deadline, file.getvalue()
-        os.sched_yield()
+        time.sleep(0.01)
     return file.getvalue()
 
 

@@ -23,6 +23,7 @@ from gauntlet.harness.hunt import session, simulate
 from gauntlet.harness.plan import PlanError
 from gauntlet.harness.targets.external.endpoints_target import EndpointsTarget
 from gauntlet.harness.tools import watchdog
+from support import ONLY_OUR_PLUGIN
 from support.bystander import Bystander, real_etcd
 
 pytest_plugins = ["pytester"]
@@ -34,7 +35,7 @@ SWITCHES = ["disposable", "allow_used_prefix"]
 IN_LONG_TABLES = ["disposable", pytest.param("allow_used_prefix", marks=pytest.mark.nightly)]
 OVERRIDE = "--gauntlet-override-marks"
 CONFORMANCE = "--pyargs gauntlet.harness.conformance.test_cases::test_case"
-OPTIONS = ["-p", "no:cacheprovider", "-p", "no:hypothesispytest", "-p", "no:xdist", "--assert=plain"]
+OPTIONS = [*ONLY_OUR_PLUGIN, "-p", "no:cacheprovider"]
 
 
 @pytest.fixture

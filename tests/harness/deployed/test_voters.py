@@ -160,19 +160,20 @@ def pods_of(tmp_path, monkeypatch):
     monkeypatch.setattr(final_checks, "_LOOK_AGAIN", 3.0)  # while it waits 30 s for a voter that stays away
     request = http.request
 
-    async def without_metrics(address, method, path, **options):
-        if path == "/metrics":
-            raise ConnectionRefusedError
-        return await request(address, method, path, **options)
-
     @asynccontextmanager
     async def pods_of(size, way):
         monkeypatch.setattr(channel, "GrpcChannel", channel.wire_channel)  # grpcio cannot be simulated
         options = TargetOptions(tmp_path, size, flags=[FEW_HEARTBEATS], verbose=False, seed=1)
         async with create_target("simulated", options) as cluster:
-            if way == NO_METRICS:
-                monkeypatch.setattr(http, "request", without_metrics)
-            yield Pods(cluster, way)
+            pods = Pods(cluster, way)
+
+            async def request_by_the_way(address, method, path, *arguments, **options):
+                if pods.way == NO_METRICS and path == "/metrics":
+                    raise ConnectionRefusedError
+                return await request(address, method, path, *arguments, **options)
+
+            monkeypatch.setattr(http, "request", request_by_the_way)
+            yield pods
 
     return pods_of
 
@@ -191,14 +192,23 @@ SICK = {
 }
 
 
+EXAMINED = {}  # by size, way and state
+
+
 def examined(pods_of, size, way, state):
+    """One cluster is brought into the state, and examined by every way."""
+
     async def main():
-        async with pods_of(size, way) as pods:
+        async with pods_of(size, BY_POD) as pods:
             await state(pods)
             await asyncio.sleep(NOTICE_SECONDS)
-            return (await examine_alone(attach(pods.target, Terms())))[0]
+            for each in WAYS:
+                pods.way = each
+                EXAMINED[size, each, state] = (await examine_alone(attach(pods.target, Terms())))[0]
 
-    return asyncio.run(main())
+    if (size, way, state) not in EXAMINED:
+        asyncio.run(main())
+    return EXAMINED[size, way, state]
 
 
 @pytest.mark.parametrize("size", [3, pytest.param(5, marks=pytest.mark.nightly)])

@@ -8,10 +8,11 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from support import ONLY_OUR_PLUGIN
 
 pytest_plugins = ["pytester"]
 
-OPTIONS = ["-p", "no:cacheprovider", "-p", "no:hypothesispytest", "-p", "no:xdist"]
+OPTIONS = [*ONLY_OUR_PLUGIN, "-p", "no:cacheprovider"]
 QUICK = "target='fake', workload='register', faults='none', duration=0.5, clients=4, rate=120"
 # Half a second of a slow load may be too little evidence, and an UNKNOWN that nobody reads is an error.
 READ_PLAN = "assert gauntlet_run.verdict != 'invalid'\nplan = gauntlet_run.directory.read_plan()\n"
@@ -442,7 +443,7 @@ def test_it(gauntlet_run, record_property, _):
 @pytest.mark.parametrize("option", ["--gauntlet-duration=6000ms", "--override-ini=gauntlet_duration=0.1m"])
 def test_classes_units_and_properties_of_the_user(pytester, option):
     pytester.makepyfile(OWN_CLASSES)
-    result = pytester.runpytest_subprocess(*OPTIONS, option)
+    result = pytester.runpytest_subprocess(option)
     result.assert_outcomes(passed=2)
     assert result.ret == 0
 
@@ -460,4 +461,4 @@ def test_pytest_does_not_compile_porcupine_anew(pytester: pytest.Pytester) -> No
             assert type(porcupine.search.__loader__) is SourceFileLoader
         """
     )
-    pytester.runpytest_subprocess(*OPTIONS).assert_outcomes(passed=1)
+    pytester.runpytest_subprocess().assert_outcomes(passed=1)

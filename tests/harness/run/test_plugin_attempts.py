@@ -17,11 +17,12 @@ from gauntlet.harness.plugin import (  # noqa: F401  # see below
     strictness,
 )
 from gauntlet.simulation import target  # noqa: F401  # see below
+from support import ONLY_OUR_PLUGIN
 
 # The unused imports load those modules now: pytester unloads any that a session within it imports first.
 pytest_plugins = ["pytester"]
 
-OPTIONS = ["-p", "no:hypothesispytest", "-p", "no:xdist", "-W", "default"]
+OPTIONS = [*ONLY_OUR_PLUGIN, "-p", "timeout", "-p", "rerunfailures", "-W", "default"]
 SIMULATED = ["--gauntlet-target", "simulated", "--gauntlet-nodes", "1"]
 HEAD = "import pytest\nLOAD = dict(workload='register', faults='none', duration=1, rate=20, clients=2)\n"
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import gauntlet.harness.testing  # noqa: F401  # pytester would unload it after every test
 import pytest
+from support import ONLY_OUR_PLUGIN
 
 pytest_plugins = ["pytester"]
 
@@ -25,9 +26,7 @@ def summary(pytester: pytest.Pytester, mark: str, options: str, holds: str) -> s
             assert {holds}
         """
     )
-    result = pytester.runpytest_inprocess(
-        "-p", "no:cacheprovider", "-p", "no:hypothesispytest", *options.split()
-    )
+    result = pytester.runpytest_inprocess(*ONLY_OUR_PLUGIN, "-p", "no:cacheprovider", *options.split())
     result.assert_outcomes(passed=1)
     return result.stdout.str().partition(SECTION)[2]
 

@@ -11,11 +11,12 @@ from gauntlet.harness.scenario.typed_keywords import RunOptions, ScenarioOptions
 from gauntlet.harness.settings.options import OPTIONS
 from gauntlet.harness.testing import ClusterUnderTest, Plan, Settings
 from gauntlet.simulation import target  # noqa: F401  # see below
+from support import ONLY_OUR_PLUGIN
 
 # The unused imports load those modules now: pytester unloads any that a session within it imports first.
 pytest_plugins = ["pytester"]
 
-OPTIONS_OF_PYTEST = ["-p", "no:cacheprovider", "-p", "no:hypothesispytest", "-p", "no:xdist", "-W", "error"]
+OPTIONS_OF_PYTEST = [*ONLY_OUR_PLUGIN, "-p", "no:cacheprovider", "-W", "error"]
 HEAD = """
 import pytest
 from gauntlet.harness.faults.kinds.process import Pause, Refused

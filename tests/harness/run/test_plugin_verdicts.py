@@ -11,10 +11,11 @@ from gauntlet.harness.analysis.unread_verdicts import Ledger, watch
 from gauntlet.harness.cli import call
 from gauntlet.harness.hunt.findings import Findings
 from gauntlet.harness.records.rundir import RunDirectory
+from support import ONLY_OUR_PLUGIN
 
 pytest_plugins = ["pytester"]
 
-OPTIONS = ["-p", "no:cacheprovider", "-p", "no:hypothesispytest", "-p", "no:xdist", "-W", "default"]
+OPTIONS = [*ONLY_OUR_PLUGIN, "-p", "rerunfailures", "-p", "no:cacheprovider", "-W", "default"]
 LOAD = "workload='register', faults='none', duration=0.5, clients=4, rate=120"
 WARNING = "*UnseenVerdictWarning: INVALID on fake:stale*"
 
@@ -176,7 +177,7 @@ def test_a_campaign_that_is_never_read_gives_a_warning(pytester):
             gauntlet_campaign.check
         """
     )
-    result = pytester.runpytest_subprocess(*OPTIONS)
+    result = pytester.runpytest_subprocess("-W", "default")
     result.stdout.fnmatch_lines(
         ["UNKNOWN *1 seed on Gauntlet's Python node*", "*UnseenVerdictWarning: UNKNOWN in 1 seed*"]
     )

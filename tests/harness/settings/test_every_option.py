@@ -32,6 +32,7 @@ from gauntlet.harness.targets.local.cluster import LocalCluster
 from gauntlet.harness.tools import watchdog
 from gauntlet.simulation.etcd.target import SimulatedEtcd
 from gauntlet.simulation.target import SimulatedTarget
+from support import ONLY_OUR_PLUGIN
 
 pytest_plugins = ["pytester"]
 pytestmark = pytest.mark.integration
@@ -275,15 +276,7 @@ def call_pytest(pytester, monkeypatch, fixture, source, store, values, *argument
             {fixture}.run(*REGISTRY.select(globs=["kv.put_of_an_empty_value"]))
         """
     )
-    quiet = [
-        "--disable-plugin-autoload",
-        "-p",
-        "gauntlet",
-        "-p",
-        "no:cacheprovider",
-        "--assert=plain",
-        "-Wdefault",
-    ]
+    quiet = [*ONLY_OUR_PLUGIN, "-p", "no:cacheprovider", "-Wdefault"]
     result = pytester.runpytest_inprocess(*quiet, *(typed if source == "command line" else ()), *arguments)
     return result.stdout.str() + result.stderr.str()
 

@@ -37,10 +37,8 @@ from gauntlet.harness.text.member_log_parser import (
 NAME: Final = "logs"
 _HARNESS: Final = ("switchboard", "toxiproxy")  # whose logs lie among those of the members
 _TRACEBACK: Final = "Traceback (most recent call last)"
-_BAD: Final = re.compile(
-    rf"{'|'.join(LOGGED_CRASHES)}|^(?:{'|'.join(GO_CRASHES)})|^\[signal SIG|WARNING: DATA RACE"
-    rf'|(?:^|": ?"){re.escape(_TRACEBACK)}'
-)
+_BAD_BEGINNINGS: Final = (*GO_CRASHES, "[signal SIG", _TRACEBACK)
+_BAD_PARTS: Final = (*LOGGED_CRASHES, "WARNING: DATA RACE", f'":"{_TRACEBACK}', f'": "{_TRACEBACK}')
 _UNINTENDED: Final = re.compile(r"runtime error: |^fatal error: |^\[signal SIG|WARNING: DATA RACE")
 # The last of these is what a write gets that is under way when the disk is mended.
 _DISK_FAILED: Final = re.compile("(?i)no space left on device|input/output error|function not implemented")
@@ -109,7 +107,7 @@ def findings(member: str, lines: Iterable[LogLine]) -> Iterator[Finding]:
     """
     reading = (line for line in lines if not _is_deliberate_exit(line))
     for line in reading:
-        if not _BAD.search(line.text) or PANIC in line.text or _ON_ITS_WAY_OUT in line.text:
+        if not _is_bad(line.text) or PANIC in line.text or _ON_ITS_WAY_OUT in line.text:
             continue
         when = {"logged_at" if line.has_time else "logged_after": line.time} if line.time else {}
         said, frames = _of_a_logged_traceback(line.text) or _of_a_crash(line, reading)
@@ -127,6 +125,10 @@ def findings(member: str, lines: Iterable[LogLine]) -> Iterator[Finding]:
         yield Finding("logs", label, text, [record | when], part=member, brief=text, code=code.id)
 
 
+def _is_bad(text: str) -> bool:
+    return text.startswith(_BAD_BEGINNINGS) or any(part in text for part in _BAD_PARTS)
+
+
 def _is_deliberate_exit(line: LogLine) -> bool:
     """Returns whether this is a fatal error or a panic by which a member exits for a good reason.
 
@@ -137,8 +139,8 @@ def _is_deliberate_exit(line: LogLine) -> bool:
     if is_rejection(line):
         return True
     if line.may_give_up and not _UNINTENDED.search(line.text):
-        return bool(_BAD.search(line.text))
-    return line.is_damaged and _TRACEBACK not in line.text and bool(_BAD.search(line.text))
+        return _is_bad(line.text)
+    return line.is_damaged and _TRACEBACK not in line.text and _is_bad(line.text)
 
 
 def took_damage_for_an_end(log: Path) -> bool:

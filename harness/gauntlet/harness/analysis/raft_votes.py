@@ -27,13 +27,15 @@ from gauntlet.checkers.guarantees import Finding, Tally
 from gauntlet.harness.text.member_log_parser import DAMAGED, RESTORED, LogLine
 
 _STARTS: Final = re.compile(r"newRaft (?P<own>\w+) \[peers: \[[\w,]*\], term: (?P<term>\d+)")
-_CAMPAIGNS: Final = re.compile(r"(?P<own>\w+) became candidate at term (?P<term>\d+)")
+_CAMPAIGNS: Final = re.compile(r"\b(?P<own>\w+) became candidate at term (?P<term>\d+)")
 _RESPONDS: Final = re.compile(
-    r"(?P<own>\w+) \[logterm: (?P<own_term>\d+), index: (?P<own_index>\d+), vote: (?P<vote>\w+)\]"
+    r"\b(?P<own>\w+) \[logterm: (?P<own_term>\d+), index: (?P<own_index>\d+), vote: (?P<vote>\w+)\]"
     r" (?P<how>cast|rejected) (?P<kind>MsgVote|MsgPreVote) (?:for|from) (?P<other>\w+)"
     r" \[logterm: (?P<other_term>\d+), index: (?P<other_index>\d+)\] at term (?P<term>\d+)"
 )
-_RECEIVES: Final = re.compile(r"(?P<own>\w+) received MsgVoteResp from (?P<other>\w+) at term (?P<term>\d+)")
+_RECEIVES: Final = re.compile(
+    r"\b(?P<own>\w+) received MsgVoteResp from (?P<other>\w+) at term (?P<term>\d+)"
+)
 
 
 class _Vote(NamedTuple):

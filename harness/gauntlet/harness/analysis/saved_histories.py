@@ -145,14 +145,13 @@ def check_names(format: str, model: str | None, options: Options) -> None:
     from gauntlet.checkers.compat.format1.names import ALIASES, REGISTER_CHECKS
     from gauntlet.checkers.registry import find
 
-    names = [*known_models(), *loading.ALIASES]
     if ":" in model:
         try:
             (by_name if _is_searched(model) else find)(model)
         except ValueError as error:
             raise SavedError(str(error)) from error
-    elif model not in (*names, *ALIASES, *REGISTER_CHECKS):
-        raise SavedError(unknown("model", model, names, "gauntlet checks"))
+    elif model not in (*loading.ALIASES, *ALIASES, *REGISTER_CHECKS) and model not in known_models():
+        raise SavedError(unknown("model", model, [*known_models(), *loading.ALIASES], "gauntlet checks"))
 
 
 def read(path: Path, format: str = "auto", model: str | None = None, options: Options | None = None) -> Saved:
@@ -161,7 +160,7 @@ def read(path: Path, format: str = "auto", model: str | None = None, options: Op
     """
     options = options or Options()
     check_names(format, model, options)
-    if model is not None and not _is_built_in(model) and model not in known_models():
+    if model is not None and not _is_built_in(model) and ":" not in model and model not in known_models():
         from gauntlet.checkers.compat.format1.names import ALIASES
 
         if model in ALIASES:
@@ -336,7 +335,7 @@ def _try(format: str) -> str:
         detect.JSON: [*sorted(MODELS), "txn"],
         detect.LOG: [*sorted(MODELS), "txn"],
     }
-    return ", ".join(models.get(format, known_models()))
+    return ", ".join(models.get(format) or known_models())
 
 
 def for_search(saved: Saved) -> Saved:

@@ -25,6 +25,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Collection, Coroutine, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
+from functools import cache
 from random import Random
 from typing import TYPE_CHECKING, Any, ClassVar, Final
 
@@ -274,7 +275,7 @@ class Fault(ABC):
     @classmethod
     def name(cls) -> str:
         """The name in plans and reports: `client-reset` for the class `ClientReset`."""
-        return re.sub(r"(?<!^)(?=[A-Z])", "-", cls.__name__).lower()
+        return _hyphenated(cls.__name__)
 
     @classmethod
     def about(cls) -> str:
@@ -469,6 +470,11 @@ def _why_no_leader(target: Target) -> str:
     if len(examination.given) < len(examination.voters):
         return "no endpoint leads: give the address of every member"
     return "there is no leader, or a new member leads" if target.spares else "there is no leader"
+
+
+@cache
+def _hyphenated(class_name: str) -> str:
+    return re.sub(r"(?<!^)(?=[A-Z])", "-", class_name).lower()
 
 
 def some_of(random: Random, members: Sequence[str], whom: str) -> list[str]:

@@ -24,7 +24,7 @@ from gauntlet.checkers.explain.diagnosis import Diagnosis
 from gauntlet.checkers.explain.story import describe, subject
 from gauntlet.checkers.run import Process, Run
 from gauntlet.checkers.verdict import Explanation, first_explanation
-from gauntlet.harness.analysis.diagnosis import diagnosis_in
+from gauntlet.harness.analysis.diagnosis import DIAGNOSIS, diagnosis_in
 from gauntlet.harness.analysis.load_run_directory import history_of, scenario_clients
 from gauntlet.harness.analysis.log_lines_on_timeline import Logs, read_logs
 from gauntlet.harness.records.rundir import RunDirectory
@@ -196,21 +196,21 @@ def load_run(path: Path, history: Log | None = None) -> RunFiles:
     unreadable.
     """
     run = RunDirectory(path)
-    records = run.read_plan(), results_of(run) or Results(), faults_of(run), run.leaders()
+    plan, results = run.read_plan(), results_of(run) or Results()
+    records = plan, results, faults_of(run), run.leaders()
     members = members_of(run)
     if history is None:
         read = history_of(run)
         read.scenario = scenario_clients(members, read)
         history = Log.of(read)
         del read
-    diagnosis = diagnosis_in(run.read_results()) if run.results_file.exists() else None
     return RunFiles(
         path,
         *records,
         history,
         members=members,
         logs=read_logs(path, members),
-        diagnosis=diagnosis,
+        diagnosis=diagnosis_in({DIAGNOSIS: results.diagnosis}),
         sharp_phases=sharp_phases_of(run),
     )
 

@@ -7,7 +7,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from difflib import get_close_matches
 from enum import StrEnum
-from functools import cache
+from functools import cache, lru_cache
 from typing import Final, NamedTuple
 
 from gauntlet.harness.errors import unknown
@@ -52,6 +52,7 @@ class Version(NamedTuple):
         return f"{self.major}.{self.minor}.{self.patch}"
 
 
+@lru_cache(maxsize=1024)
 def release_order(text: str) -> tuple[int, ...]:
     """Returns a key that sorts `3.7.0-alpha.0` before `3.7.0-rc.0`, and that before `3.7.0`. Other suffixes
     are ignored. ValueError if the text is no version."""

@@ -28,6 +28,7 @@ class Pairs:
     def __init__(self, random: Random) -> None:
         self._random = random
         self._drawn: Counter[Pair] = Counter()
+        self._weights: dict[str, float] = {}  # by fault, until it is drawn again
 
     def fault(self, among: Sequence[str]) -> str:
         """Returns a random fault from `among`, favouring those least often paired with the state changes."""
@@ -49,11 +50,15 @@ class Pairs:
             shuffled.sort(key=lambda change: sum(self._drawn[change.__name__, fault] for fault in faults))
             chosen += shuffled[: (len(changes) + self._random.randrange(ROUNDS)) // ROUNDS]
         self._drawn.update((change.__name__, fault) for change in chosen for fault in faults)
+        for fault in faults:
+            self._weights.pop(fault, None)
         return chosen
 
     def _weight(self, fault: str) -> float:
-        novelty = sum(1 / (1 + self._drawn[change, fault]) ** 2 for change in _ALL_CHANGES)
-        return novelty * (_REBUILDING if rebuilds_state(known_faults()[fault]) else 1.0)
+        if fault not in self._weights:
+            novelty = sum(1 / (1 + self._drawn[change, fault]) ** 2 for change in _ALL_CHANGES)
+            self._weights[fault] = novelty * (_REBUILDING if rebuilds_state(known_faults()[fault]) else 1.0)
+        return self._weights[fault]
 
 
 class Share(NamedTuple):
