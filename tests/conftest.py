@@ -11,6 +11,7 @@ from importlib.util import find_spec
 import pytest
 from gauntlet.harness.text import redaction
 from hypothesis import HealthCheck, settings
+from hypothesis.internal.conjecture import providers
 from porcupine.kernel import MODULE, VARIABLE
 
 pytest_plugins = ["support.tiers"]
@@ -36,6 +37,16 @@ if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
 os.register_at_fork(after_in_child=gc.freeze)
 
 gc.set_threshold(20_000)  # as `gauntlet run` does
+
+
+def pytest_configure(config) -> None:
+    """Hypothesis also draws constants from the project's modules that happen to be imported. A test would get
+    other examples alone than in its tier, and parsing the modules takes seconds. Only `thorough` does that.
+    """
+    if config.getoption("--hypothesis-profile") != "thorough":
+        patch = pytest.MonkeyPatch()
+        patch.setattr(providers, "is_local_module_file", lambda _path: False)
+        config.add_cleanup(patch.undo)
 
 
 @pytest.hookimpl(wrapper=True)

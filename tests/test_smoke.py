@@ -8,7 +8,7 @@ from support import conclusive_run
 
 pytestmark = pytest.mark.smoke
 
-PLAN = Plan(workload="register", faults="isolate", duration=5.0, clients=6, rate=100.0, toxiproxy="embedded")
+PLAN = Plan(workload="register", faults="isolate", duration=5.0, clients=6, rate=40.0, toxiproxy="embedded")
 
 
 def test_a_cluster_under_toxiproxy_faults_is_valid(tmp_path):

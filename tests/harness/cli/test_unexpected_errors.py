@@ -23,7 +23,7 @@ ERRORS = [KeyError("k"), asyncio.CancelledError(), SystemExit(1), BaseExceptionG
 
 def fail_with(error: BaseException):
     def fail(*_arguments: object, **_options: object) -> None:
-        raise error
+        raise error.with_traceback(None)  # or it grows from test to test
 
     return fail
 
