@@ -205,7 +205,7 @@ def test_pytest_timeout(pytester):
         """
         import pytest
 
-        @pytest.mark.timeout(0.5, method="signal")
+        @pytest.mark.timeout(0.25, method="signal")
         @pytest.mark.gauntlet(target="simulated", workload="register", faults="none", duration=100, seed=1)
         def test_it(gauntlet_run):
             gauntlet_run.check()

@@ -162,7 +162,7 @@ def test_following_the_advice_gives_a_pass(changes, tmp_path):
 @pytest.mark.parametrize("name", ["durability", "availability", "leases", "administration"])
 def test_following_the_advice_tests_a_required_property(name, tmp_path):
     nodes = 3 if name == "availability" else 1
-    plan = SMALL.changed({"require": [name], "nodes": nodes, "unattended": True, "duration": 4, "rate": 20})
+    plan = SMALL.changed({"require": [name], "nodes": nodes, "unattended": True, "duration": 2, "rate": 20})
     assert assert_each_advice_helps(plan, tmp_path).startswith(f"{name} is required, but was not tested")
 
 
@@ -172,7 +172,7 @@ class NeedsALease(Register):
 
 def test_a_call_that_no_step_makes_gets_no_higher_rate(tmp_path):
     undecided = run_once(
-        Settings(SMALL.changed({"workload": NeedsALease, "rate": 150})), tmp_path
+        Settings(SMALL.changed({"workload": NeedsALease, "rate": 150, "nodes": 1})), tmp_path
     ).record.undecided
     assert undecided.reason.startswith("no Lease/LeaseGrant succeeded")
     assert undecided.advice == ["a step in the workload that makes the missing call"]

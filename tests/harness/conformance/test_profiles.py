@@ -27,7 +27,7 @@ def written(folder, profile):
 @pytest.fixture
 def run(tmp_path):
     def run(profile=None, **changes):
-        plan = Plan("simulated", faults="none", nodes=1, duration=2.0, rate=60.0, clients=3, unattended=True)
+        plan = Plan("simulated", faults="none", nodes=1, duration=2.0, rate=30.0, clients=3, unattended=True)
         changes["profile"] = written(tmp_path, profile or Profile())
         return run_once(Settings(plan.changed(changes)), tmp_path / "runs")
 

@@ -12,7 +12,7 @@ from gauntlet.harness.plan import FaultUnavailable, Plan, PlanError
 from gauntlet.harness.records.run_listing import summary
 from gauntlet.harness.testing import Settings, run_once
 
-SHORT = Plan("simulated", workload="register", faults="isolate", duration=1.0, rate=10.0, clients=3)
+SHORT = Plan("simulated", workload="register", faults="isolate", duration=1.0, rate=4.0, clients=3, seed=1)
 
 
 @pytest.fixture

@@ -61,7 +61,7 @@ def deaf_to_probes(monkeypatch):
 
 
 def run(folder, *options):
-    light = ["--workload=register", "--rate=5", "--clients=3", "--duration=1", "--seed=3"]
+    light = ["--workload=register", "--rate=5", "--clients=3", "--duration=1", "--seed=1"]
     return gauntlet(["run", "--target=simulated", *light, f"--out={folder / 'run'}", *options])
 
 

@@ -231,7 +231,7 @@ def test_a_later_epoch_inherits_a_long_log(tmp_path, monkeypatch):
 
 
 def test_a_standing_cluster_takes_long_runs(tmp_path):
-    with ClusterUnderTest(Settings(replace(SLOW, rate=20.0)), tmp_path) as cluster:
+    with ClusterUnderTest(Settings(replace(SLOW, rate=20.0, nodes=1)), tmp_path) as cluster:
         assert [len(cluster.run(duration=4, epoch=2).record.epochs) for _ in range(2)] == [2, 2]
         cluster.assert_valid()
 

@@ -32,7 +32,7 @@ def test_it_may_end_under_an_alarm_of_its_own(start):
 
 @pytest.mark.parametrize("workload", WORKLOADS)
 def test_the_load_leaves_its_keys_and_revisions_and_bears_its_cleanup(start, workload):
-    with start(nodes=1).scenario(workload=workload) as cluster:
+    with start(nodes=1).scenario(workload=workload, rate=20) as cluster:
         client = cluster.client()
         lease = client.grant(600)
         revisions = {key: client.put(key, "1", lease=lease) for key in ("!", "/a", cluster.prefix, "k", "~")}

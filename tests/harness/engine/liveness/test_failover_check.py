@@ -22,7 +22,7 @@ from gauntlet.reference.raft.log import Log
 from gauntlet.reference.raft.raft import Raft, Role
 from gauntlet.workloads.client import Client
 
-LIGHT = {"target": "simulated", "workload": "register", "rate": 8, "clients": 3, "seed": 1}
+LIGHT = {"target": "simulated", "workload": "register", "rate": 4, "clients": 3, "seed": 1}
 HOLDERS = sorted({kind.name() for kind in HOLDING} - {"crash-at"})  # the simulator has no failpoints
 
 

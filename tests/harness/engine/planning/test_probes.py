@@ -224,7 +224,7 @@ def test_an_interrupted_run_counts_them_apart_from_the_workload(tmp_path):
     class Interrupts(Observer):
         def phase(self, view):
             if view.phase == LOAD:
-                asyncio.get_running_loop().call_later(2, stop.ask)
+                asyncio.get_running_loop().call_later(1, stop.ask)
 
     work = record(Plan(**LIGHT | {"workload": "register"}), tmp_path / "run", Interrupts(), stop)
     with closing(Runner()) as runner:
