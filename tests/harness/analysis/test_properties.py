@@ -68,16 +68,16 @@ def suppressed(name, code, cause):
 GAVE_UP = CheckResult("by-values", Verdict.UNKNOWN, "not decided", {"undecided": "budget"}, exercised=False)
 
 
-@pytest.mark.parametrize("code", [code for code in Code if code.violates != APPLICATION])
-def test_a_code_breaks_its_property_and_no_other(code):
-    for check, state in (
-        (failed("cluster", code), "violated"),
-        (suppressed("cluster", code, code.id), "accepted"),
-        (suppressed("cluster", code, "etcd#22209"), "known bug"),
-    ):
-        properties = derive([passed("etcd"), passed("by-values"), check])
-        broken = {name: found.state for name, found in properties.items() if found.state == state}
-        assert broken == {code.violates: state}
+@pytest.mark.parametrize("name", Property)
+def test_a_code_breaks_its_property_and_no_other(name):
+    for code in (code for code in Code if code.violates == name):
+        for check, state in (
+            (failed("cluster", code), "violated"),
+            (suppressed("cluster", code, code.id), "accepted"),
+            (suppressed("cluster", code, "etcd#22209"), "known bug"),
+        ):
+            properties = derive([passed("etcd"), passed("by-values"), check])
+            assert [each for each, found in properties.items() if found.state == state] == [name], code
 
 
 @pytest.mark.parametrize(

@@ -26,8 +26,12 @@ SITE, WRONG = "lock:mvcc.store.Write+3", Symptom("etcd", "wrong")
 PLAN = Plan("simulated:etcd:3.5.2", episodes=(f"sizes.put,trap={SITE},do=kill",))
 
 
-@pytest.mark.parametrize("seed", range(200))
-def test_it_agrees_with_trying_every_release(seed):
+def test_it_agrees_with_trying_every_release():
+    for seed in range(200):
+        assert_agrees_with_trying_every_release(seed)
+
+
+def assert_agrees_with_trying_every_release(seed):
     random = Random(seed)
     first, last = sorted(random.choices(range(len(RELEASES)), k=2))
     found_on = RELEASES[random.randint(first, last)]

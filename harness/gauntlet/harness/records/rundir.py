@@ -40,7 +40,7 @@ from dataclasses import dataclass
 from datetime import datetime, timedelta
 from itertools import groupby
 from pathlib import Path
-from stat import S_ISDIR
+from stat import S_ISDIR, S_ISREG
 from typing import Any
 
 from gauntlet.harness.errors import HarnessError
@@ -489,16 +489,28 @@ def reading(path: Path) -> Iterator[None]:
 
 
 def _read(path: Path) -> dict[str, Any]:
-    from porcupine.files import read_document
-
     with reading(path):
-        value = read_document(path, json.loads)
+        value = _parsed(path)
     if not isinstance(value, dict):
         raise RunDirectoryError(f"{path} is not a JSON object")
     (LONG_RUN_FORMAT if path.name == RunDirectory.plan_file.name else RUN_FORMAT).check(
         value, path, RunFormatError
     )
     return value
+
+
+def _parsed(path: Path) -> object:
+    """Parses a JSON file. One that is as Gauntlet wrote it takes a quick way, since it is read many times."""
+    import msgspec  # these are too slow to load for --help
+    from porcupine.files import MIB, check_depth, read_document
+
+    status = path.stat()
+    if S_ISREG(status.st_mode) and status.st_size <= MIB:
+        with suppress(ValueError, RecursionError):  # the usual way accepts more, and explains the rest
+            value = msgspec.json.decode(path.read_bytes())
+            check_depth(value)
+            return value
+    return read_document(path, json.loads)
 
 
 def _replace(path: Path, value: Mapping[str, Any]) -> None:

@@ -18,7 +18,9 @@ import shlex
 import tomllib
 from collections.abc import Collection
 from contextlib import suppress
+from copy import deepcopy
 from dataclasses import dataclass, field
+from functools import lru_cache
 from pathlib import Path
 from typing import Any
 
@@ -99,25 +101,29 @@ def read_toml(path: Path, *, secret: bool = False) -> dict[str, Any]:
     All TOML is read through this function. The error for a `secret` file has the number of the line, and none
     of its text.
     """
-    from porcupine.files import MAX_DEPTH, MIB, TOO_DEEP, read_document  # --help does without
+    from porcupine.files import MIB, read_document  # --help does without
 
-    def parse(text: str) -> dict[str, Any]:
-        # tomllib needs quadratic time and memory for a dotted key.
-        if re.search(rf"""(?:\.[ \t]*(?:[\w-]+|"[^"\n]*"|'[^'\n]*')[ \t]*){{{MAX_DEPTH}}}""", text):
-            raise ValueError(TOO_DEEP)
-        try:
-            return tomllib.loads(text)
-        except tomllib.TOMLDecodeError as error:
-            place = re.search(r"\(at line (\d+), column \d+\)$", str(error))
-            if secret:
-                number = place[1] if place else text.rstrip().count("\n") + 1
-                raise ValueError(f'line {number}: not valid TOML; a line is like name = "value"') from None
-            if place:  # the line shows invisible characters
-                line = redact(text.split("\n")[int(place[1]) - 1])
-                raise ValueError(f"{error}: {line[:80]!r}") from error
-            raise
+    return read_document(path, lambda text: deepcopy(_parsed(text, secret)), MAX_MIB * MIB)
 
-    return read_document(path, parse, MAX_MIB * MIB)
+
+@lru_cache(maxsize=4)  # a project's pyproject.toml is read several times for each command and each run
+def _parsed(text: str, secret: bool) -> dict[str, Any]:
+    from porcupine.files import MAX_DEPTH, TOO_DEEP
+
+    # tomllib needs quadratic time and memory for a dotted key.
+    if re.search(rf"""(?:\.[ \t]*(?:[\w-]+|"[^"\n]*"|'[^'\n]*')[ \t]*){{{MAX_DEPTH}}}""", text):
+        raise ValueError(TOO_DEEP)
+    try:
+        return tomllib.loads(text)
+    except tomllib.TOMLDecodeError as error:
+        place = re.search(r"\(at line (\d+), column \d+\)$", str(error))
+        if secret:
+            number = place[1] if place else text.rstrip().count("\n") + 1
+            raise ValueError(f'line {number}: not valid TOML; a line is like name = "value"') from None
+        if place:  # the line shows invisible characters
+            line = redact(text.split("\n")[int(place[1]) - 1])
+            raise ValueError(f"{error}: {line[:80]!r}") from error
+        raise
 
 
 def shown(path: Path) -> str:

@@ -27,6 +27,7 @@ from types import FrameType
 from typing import Final
 
 STUCK_SECONDS: Final = 3.0
+_SIGNALS: Final = signal.valid_signals()
 
 
 class _Block:
@@ -205,13 +206,13 @@ def _wrap_handlers() -> None:
     """Wraps every Python signal handler in a `_Handler`, except the default one for Ctrl-C: asyncio installs
     its orderly handler only in place of that one.
     """
-    for number in signal.valid_signals():
+    for number in _SIGNALS:
         handler = signal.getsignal(number)
         if callable(handler) and handler is not signal.default_int_handler:
             signal.signal(number, handler if isinstance(handler, _Handler) else _Handler(handler))
 
 
 def _unwrap_handlers() -> None:
-    for number in signal.valid_signals():
+    for number in _SIGNALS:
         if isinstance(handler := signal.getsignal(number), _Handler):
             signal.signal(number, handler.original)

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import pytest
 from gauntlet.harness import cli
 from gauntlet.harness.conformance.case import REGISTRY
-from gauntlet.harness.conformance.sequences import search, upgrades
+from gauntlet.harness.conformance.sequences import generate_rounds, search, upgrades
 from gauntlet.harness.conformance.stages import hunt, runner, subprocess_jobs, time_budget_clock
 from gauntlet.harness.conformance.stages.subprocess_jobs import Done
 from gauntlet.harness.faults.registry import known_faults
@@ -54,6 +54,7 @@ def work(monkeypatch, tmp_path):
     monkeypatch.setattr(hunt, "hunt_for", hunt_for)
     monkeypatch.setattr(search, "settable", lambda *_arguments, **_options: [])
     monkeypatch.setattr(runner, "warm_up", lambda: None)
+    monkeypatch.setattr(generate_rounds, "_ARBITRARY_STEPS", 0)  # nothing sends these requests
     monkeypatch.setattr(time_budget_clock, "time", SimpleNamespace(monotonic=lambda: seen.now))
     return seen
 

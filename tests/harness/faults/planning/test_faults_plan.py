@@ -181,13 +181,10 @@ def test_only_some_of_a_plan() -> None:
 
 
 @pytest.mark.parametrize("name", sorted(FAULTS))
-@pytest.mark.parametrize("count", [1, 3, 4, 5])
-def test_parameters_name_members_and_units(name: str, count: int) -> None:
-    fault, known = FAULTS[name], members(count)
-    if count < fault.least_members:
-        return
-    random = Random("parameters")
-    for _ in range(50):
+def test_parameters_name_members_and_units(name: str) -> None:
+    fault, random = FAULTS[name], Random("parameters")
+    clusters = [members(count) for count in (1, 3, 4, 5) if count >= fault.least_members]
+    for known in clusters * 50:
         params = fault.draw(random, known)
         hit = params.get("members", [])
         assert {*hit} <= {*known, LEADER}
