@@ -234,6 +234,7 @@ def fakes(monkeypatch: pytest.MonkeyPatch) -> Iterator[list[FakeTarget]]:
             if self.behaviour == "refuses":  # waiting longer cannot change its response
                 monkeypatch.setattr("gauntlet.harness.engine.liveness.post_fault_trials.PATIENCE", (0.25,))
                 monkeypatch.setattr("gauntlet.harness.engine.steps.load_under_faults.OVERTIME", 0.0)
+                monkeypatch.setattr("gauntlet.harness.engine.steps.connect.WATCH_SECONDS", 0.1)
             started.append(self)
             await super().start()
 

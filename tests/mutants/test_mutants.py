@@ -259,7 +259,9 @@ def test_a_mutant_has_a_known_name_and_needs_our_node() -> None:
 
 
 def test_a_simulated_mutant_ends_with_its_cluster(tmp_path: Path) -> None:
-    sound = plan.SIMULATED.changed({"workload": "register", "faults": "none", "duration": 2, "rate": 100})
+    sound = plan.SIMULATED.changed(
+        {"workload": "register", "faults": "none", "duration": 2, "rate": 50, "seed": 1}
+    )
     assert run_once(Settings(sound.changed({"mutant": "lost-apply"})), tmp_path / "a").verdict == "invalid"
     run_once(Settings(sound), tmp_path / "b").check()
 

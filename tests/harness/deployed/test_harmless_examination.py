@@ -51,7 +51,9 @@ def examined(tmp_path, monkeypatch):
         sent, call = set(), EtcdClient.call
 
         async def main():
-            async with create_target("simulated", TargetOptions(tmp_path, 3, verbose=False)) as target:
+            async with create_target(
+                "simulated", TargetOptions(tmp_path, 3, verbose=False, seed=1)
+            ) as target:
                 async with aclosing(Session(target)) as session:
                     await session.call("Auth/RoleAdd", pb.AuthRoleAddRequest(name="role"))
                     user = pb.AuthUserAddRequest(name="user", options={"no_password": True})

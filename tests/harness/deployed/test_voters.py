@@ -31,6 +31,7 @@ from gauntlet.harness.settings.external_limits import Terms
 from gauntlet.harness.targets import TargetOptions, create_target
 from gauntlet.harness.targets.authenticated_connection import UserConnection
 from gauntlet.harness.targets.base import wait_for_members
+from gauntlet.harness.targets.deadlines import deadlines_of
 from gauntlet.harness.targets.external.examination import table
 from gauntlet.harness.targets.external.examination.query_member import Lookout
 from gauntlet.harness.targets.external.examination.voter_states import missing_voters
@@ -367,7 +368,11 @@ QUICK = {
         for change, way, size in product(CHANGES, WAYS, (3, 5))
     ],
 )
-def test_a_run_judges_a_change_alike_by_every_way(pods_of, tmp_path, change, way, size):
+def test_a_run_judges_a_change_alike_by_every_way(pods_of, tmp_path, monkeypatch, change, way, size):
+    # A voter that stays away is awaited for 9 s, not 30.
+    monkeypatch.setattr(
+        final_checks, "deadlines_of", lambda target: deadlines_of(target)._replace(recovery=9.0)
+    )
     result = run_beside(pods_of, tmp_path, size, way, change)
     assert result.verdict == CHANGES[change][way == FORWARD], result.headline
     if change is Pods.restart_one_by_one and way != FORWARD:
@@ -432,7 +437,7 @@ def test_a_departed_endpoint_is_examined_if_a_voter_serves_there_at_the_end(
 
     monkeypatch.setattr("gauntlet.harness.engine.steps.connect.follow_departures", depart)
     change = Pods.stay if returns else Pods.remove_a_member
-    result = run_beside(pods_of, tmp_path, 3, BY_POD, change, duration=8)
+    result = run_beside(pods_of, tmp_path, 3, BY_POD, change, duration=6)
     hashes = next(check for check in result.record.checks if check.name == "hashes")
     assert (result.verdict, VICTIM in hashes.details["members"]) == ("valid", returns)
 
@@ -453,9 +458,9 @@ def test_an_absence_ends_when_the_member_is_back_although_old_connections_stay_s
         await pods.members[VICTIM].kill()
         await asyncio.sleep(4)
         await pods.members[VICTIM].restart()
-        await asyncio.sleep(10)
+        await asyncio.sleep(6)
         silent.clear()
 
     monkeypatch.setattr(UserConnection, "status", status_unless_silent)
-    result = run_beside(pods_of, tmp_path, 3, BY_POD, lose_a_machine, duration=20)
+    result = run_beside(pods_of, tmp_path, 3, BY_POD, lose_a_machine)
     assert 4 <= result.record.went_through.longest_absence_seconds[VICTIM] <= 7

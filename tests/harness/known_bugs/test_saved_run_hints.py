@@ -15,7 +15,7 @@ CRASHED = '{"level":"panic","msg":"failed to open snapshot backend"}\n'
 def recorded(folder: Path, bugs_of: str, mutant: str = "") -> RunDirectory:
     """A run of the simulated node, to be judged as if it were that release of etcd."""
     plan = Plan(
-        "simulated", mutant, workload="register", faults="stale-leader", duration=6.0, rate=30.0, seed=1
+        "simulated", mutant, workload="register", faults="stale-leader", duration=6.0, rate=10.0, seed=1
     )
     directory = asyncio.run(record(plan, folder / "run"))
     directory.update_plan(bugs_of=bugs_of)

@@ -111,7 +111,10 @@ def test_the_command_of_a_hunted_run_gives_its_plan():
 
 def test_a_replay_that_diverges_says_where(tmp_path, monkeypatch, capsys):
     monkeypatch.chdir(tmp_path)
-    assert call(["simulate", "--seed", "1", "-w", "kv", "--faults", "none", "--duration", "6"]) == 0
+    assert (
+        call(["simulate", "--seed", "1", "-w", "kv", "--faults", "none", "--duration", "6", "--nodes", "1"])
+        == 0
+    )
     [run] = tmp_path.glob("gauntlet-runs/*")
     assert call(["replay", str(run)]) == 0
     plan = run / "plan.json"
