@@ -5,6 +5,7 @@ from __future__ import annotations
 import fcntl
 import gc
 import os
+import pickle
 import signal
 from importlib.util import find_spec
 
@@ -58,6 +59,20 @@ def pytest_make_collect_report(collector):
     with collector.path.open("rb") as source:
         fcntl.flock(source, fcntl.LOCK_EX)
         return (yield)
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_report_to_serializable():
+    """pytest-xdist sends each report value by value, in Python. One string takes a fifth of the time."""
+    fields = yield
+    return fields and {"pickled": pickle.dumps(fields)}
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_report_from_serializable(data):
+    if "pickled" in data:
+        data |= pickle.loads(data.pop("pickled"))
+    return (yield)
 
 
 def pytest_collection_finish() -> None:

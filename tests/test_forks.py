@@ -9,8 +9,9 @@ from multiprocessing import get_context
 import grpc
 import pytest
 
+pytestmark = pytest.mark.integration
 
-@pytest.mark.integration
+
 @pytest.mark.filterwarnings("ignore:.*use of fork:DeprecationWarning")
 def test_a_fork_does_not_collect_a_grpc_channel_of_its_parent(tmp_path):
     async def closed_channel():
@@ -41,7 +42,6 @@ sys.exit(call(sys.argv[1:]))
 """
 
 
-@pytest.mark.integration
 @pytest.mark.parametrize(
     "command",
     [

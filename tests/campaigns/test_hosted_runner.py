@@ -16,10 +16,11 @@ from gauntlet.harness.tools.watchdog import scratch
 from support.needs import need
 from support.release_mirror import publish, serving
 
+pytestmark = pytest.mark.nightly
+
 NOBODY = {"user": 65534, "group": 65534, "extra_groups": []}
 
 
-@pytest.mark.nightly
 @pytest.mark.needs("strace")
 def test_the_job_injects_power_loss(tmp_path):
     etcd = need("etcd")

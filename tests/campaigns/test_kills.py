@@ -25,6 +25,8 @@ from gauntlet.harness.transport.channel import wire_channel
 from gauntlet.reference.server.main import main
 from support import tiers
 
+pytestmark = pytest.mark.integration
+
 KILLS = int(os.environ.get("GAUNTLET_KILLS", tiers.count(100, 1000)))
 SEED = int(os.environ.get("GAUNTLET_SEED", "1"))
 NAMES = ("m1", "m2", "m3")
@@ -213,6 +215,5 @@ def test_no_acknowledged_write_is_lost(tmp_path: Path) -> None:
     asyncio.run(campaign(tmp_path, KILLS, SEED))
 
 
-@pytest.mark.integration
 def test_no_acknowledged_write_is_lost_in_ten_kills(tmp_path: Path) -> None:
     asyncio.run(campaign(tmp_path, 10, SEED))

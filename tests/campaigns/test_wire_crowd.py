@@ -14,6 +14,8 @@ from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.wire import frames
 from gauntlet.api.wire.hpack_cache import encode_headers
 
+pytestmark = pytest.mark.nightly
+
 CROWD = 1000
 ROUNDS = 5
 PATIENCE = 120.0
@@ -110,7 +112,6 @@ def port(tmp_path: Path) -> Iterator[int]:
     process.wait(20)
 
 
-@pytest.mark.nightly
 def test_a_thousand_idle_and_a_thousand_busy(port: int) -> None:
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     needed = 2 * CROWD + 100

@@ -33,6 +33,8 @@ from gauntlet.harness.client import EtcdClient, Stream
 from support import tiers
 from support.stalls import Stalls
 
+pytestmark = pytest.mark.nightly
+
 # In 300 seconds a kind meets about 1,500 good operations, so that no single pause decides its p99.
 SECONDS = float(os.environ.get("GAUNTLET_FUZZ_SECONDS", tiers.count(300, 600)))
 SEED = os.environ.get("GAUNTLET_SEED", "1")
@@ -311,7 +313,6 @@ def report(
     assert found["all together"] < P99_TOGETHER
 
 
-@pytest.mark.nightly
 @pytest.mark.alone
 def test_good_clients_are_not_disturbed(tmp_path: Path) -> None:
     print(f"seed {SEED}: GAUNTLET_SEED={SEED} GAUNTLET_FUZZ_SECONDS={SECONDS:g} pytest {__file__}")

@@ -12,6 +12,8 @@ import pytest
 from support import tiers
 from support.needs import need
 
+pytestmark = pytest.mark.integration
+
 EXAMPLE = Path(__file__).resolve().parents[2] / "examples" / "go-service"
 # With an empty cache the build takes longer than the runs, so it leaves out what it can.
 QUICK_BUILD = ["-tags=grpcnotrace", "-gcflags=all=-N -l -dwarf=false", "-ldflags=-s -w"]
@@ -53,7 +55,6 @@ def run(folder, options, *command):
     return done, application, len(set(issued)) < len(issued)
 
 
-@pytest.mark.integration
 def test_the_bugs_are_shown_and_the_fix_passes(service, tmp_path):
     options = "--nodes 1 --faults late-write,drop-response --recovery 3 --duration 1 --seed 1"
     with ThreadPoolExecutor() as pool:

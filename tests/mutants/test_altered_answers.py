@@ -25,6 +25,8 @@ from gauntlet.harness.plan import SIMULATED
 from gauntlet.workloads.client import PATHS
 from porcupine.search import Verdict
 
+pytestmark = pytest.mark.integration
+
 CHECKED = runpy.run_path(str(Path(__file__).parents[2] / "scripts" / "document_coverage.py"))["CHECKED"]
 FAR = 10**12  # a check that walks through so many revisions never ends
 ERRORS = (

@@ -7,6 +7,8 @@ from pathlib import Path
 
 import pytest
 
+pytestmark = pytest.mark.integration
+
 PROGRAM = str(Path(__file__).with_name("sizes.py"))
 MUTANTS = runpy.run_path(PROGRAM)["MUTANTS"]
 
@@ -21,7 +23,6 @@ def run(mutant, workload, folder):
     return subprocess.run(command, cwd=folder, capture_output=True, text=True, timeout=300, check=False)
 
 
-@pytest.mark.integration
 @pytest.mark.parametrize("name", cases(MUTANTS, "txn-cuts-at-64k", "put-drops-nul"))
 def test_the_mutant_is_found(name, tmp_path):
     done = run(name, MUTANTS[name][0], tmp_path)
@@ -30,7 +31,6 @@ def test_the_mutant_is_found(name, tmp_path):
     assert "Traceback" not in done.stdout + done.stderr
 
 
-@pytest.mark.integration
 @pytest.mark.parametrize(
     "workload", cases(["edges", "kubernetes", "bulk", "watchers", "overload", "contention"], "edges")
 )

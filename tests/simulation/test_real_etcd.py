@@ -29,6 +29,7 @@ from porcupine.search import Verdict
 from support import tiers
 
 pytestmark = [
+    pytest.mark.integration,
     pytest.mark.needs("go"),
     pytest.mark.skipif(sys.platform != "linux", reason="needs Linux"),
     pytest.mark.xdist_group("real etcd"),
@@ -46,7 +47,6 @@ PLANTED = """
 """
 
 
-@pytest.mark.integration
 def test_the_go_files_are_formatted():
     root = subprocess.check_output(["go", "env", "GOROOT"], text=True).strip()
     assert subprocess.check_output([Path(root, "bin/gofmt"), "-l", SOURCES]) == b""
@@ -59,7 +59,6 @@ def test_the_go_files_are_vetted():
         go("vet", *flags, *(f"hooks/{name}.go" for name in ("realtime", "locks", "coverage")))
 
 
-@pytest.mark.integration
 def test_a_seed_replays_and_a_dump_does_not_change_it(tmp_path, capsys):
     options = f"--target {TARGET} --seed 1 -w kv --faults power,clock,stalled-disk --lock-delays 30%"
     assert call(["simulate", *options.split(), "-v", "--out", str(tmp_path / "a")]) == 0
@@ -71,7 +70,6 @@ def test_a_seed_replays_and_a_dump_does_not_change_it(tmp_path, capsys):
     assert (dump.parent / "m1.log").read_bytes() == (run / "members/m1.log").read_bytes()
 
 
-@pytest.mark.integration
 def test_a_member_that_starts_while_its_log_is_held_goes_on_afterwards(tmp_path):
     async def main():
         async with create_target(TARGET, TargetOptions(tmp_path, nodes=1, seed=1)) as cluster:
@@ -87,7 +85,6 @@ def test_a_member_that_starts_while_its_log_is_held_goes_on_afterwards(tmp_path)
     asyncio.run(main())
 
 
-@pytest.mark.integration
 def test_a_vacant_learner_and_pings_take_few_steps(tmp_path, monkeypatch):
     steps, step = [], protocol.Child.step
     monkeypatch.setattr(protocol.Child, "step", lambda child, data: steps.append(data) or step(child, data))
@@ -112,7 +109,6 @@ def test_a_vacant_learner_and_pings_take_few_steps(tmp_path, monkeypatch):
     assert "dropped internal Raft message" not in (tmp_path / "m1.log").read_text()
 
 
-@pytest.mark.integration
 def test_the_simulated_disk_sees_every_write(tmp_path):
     def content(folder):
         return {path.relative_to(folder): path.is_file() and path.read_bytes() for path in folder.rglob("*")}
@@ -135,7 +131,6 @@ def test_the_simulated_disk_sees_every_write(tmp_path):
     asyncio.run(work())
 
 
-@pytest.mark.integration
 def test_a_full_send_buffer_blocks_a_writer_within_a_step(monkeypatch):
     """Otherwise a leader encodes its whole backlog in one step, and looks like an endless loop."""
     value, send_buffer = b"v" * 500_000, 4 << 20
@@ -166,7 +161,6 @@ def test_a_full_send_buffer_blocks_a_writer_within_a_step(monkeypatch):
     assert send_buffer <= max(totals) <= send_buffer + largest_message
 
 
-@pytest.mark.integration
 @pytest.mark.parametrize(("flags", "kept"), [([], 1), (["--unsafe-no-fsync"], 0)])
 def test_power_loss_keeps_a_write_only_if_etcd_syncs(flags, kept):
     async def survives(seed):

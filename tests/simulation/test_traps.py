@@ -18,6 +18,7 @@ from gauntlet.harness.targets import TargetOptions, create_target
 from porcupine.search import Verdict
 
 pytestmark = [
+    pytest.mark.integration,
     pytest.mark.needs("go"),
     pytest.mark.skipif(sys.platform != "linux", reason="needs Linux"),
     pytest.mark.xdist_group("real etcd"),
@@ -34,7 +35,6 @@ def site_in(outcome, role, begin):
     return next(site for site in outcome.episodes[0].visits[role] if site.startswith(begin))
 
 
-@pytest.mark.integration
 def test_a_trap_holds_a_site_that_the_stimulus_has_reached(tmp_path):
     survey = attempt(plan_of("sizes.defragment", nodes=1), tmp_path / "survey")
     assert {site.partition(":")[0] for site in survey.episodes[0].visits["leader"]} >= {
@@ -53,7 +53,6 @@ def test_a_trap_holds_a_site_that_the_stimulus_has_reached(tmp_path):
     assert f"faults: m1 did not reach {site}" in missed.reasons
 
 
-@pytest.mark.integration
 @pytest.mark.filterwarnings("default")  # of what dask itself does
 def test_the_lost_rename_is_named_and_replays_from_a_dask_worker(tmp_path):
     survey = attempt(plan_of("snapshot-recovery,at=follower"), tmp_path / "survey")
@@ -90,7 +89,6 @@ def test_the_lost_rename_is_named_and_replays_from_a_dask_worker(tmp_path):
     assert "stock etcd" not in page, "which has no traps"
 
 
-@pytest.mark.integration
 def test_an_action_does_not_mend_the_disk_that_the_stimulus_has_damaged(tmp_path):
     site = site_in(attempt(plan_of("kill"), tmp_path / "survey"), "leader", "open:backend.newBackend+")
     outcome = attempt(plan_of(f"bit-flip,trap={site},do=stalled-disk"), tmp_path / "run")
@@ -100,7 +98,6 @@ def test_an_action_does_not_mend_the_disk_that_the_stimulus_has_damaged(tmp_path
     assert "held by another fault" in action["evidence"]["refused"]
 
 
-@pytest.mark.integration
 def test_members_get_every_flag_and_their_connections_keep_alive(tmp_path):
     async def main():
         async with create_target(TARGET, TargetOptions(tmp_path, seed=1)) as target:

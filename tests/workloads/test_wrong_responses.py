@@ -9,6 +9,8 @@ from gauntlet.workloads.registry import BUILT_IN
 from google.protobuf.descriptor import FieldDescriptor
 from support import tiers
 
+pytestmark = pytest.mark.integration
+
 SHARE = 0.1  # of the responses, that are wrong
 NUMBERS = (0, 1, 2, 7, 2**31 - 1)
 LONG_NUMBERS = (*NUMBERS, 2**62)

@@ -316,7 +316,9 @@ def redacted_values(values: Mapping[str, Any]) -> dict[str, Any]:
     """Returns the fields of a plan with their secrets replaced."""
     shown = dict(values)
     for name in shown.keys() & _WITH_SECRETS:
-        if isinstance(value := shown[name], str):
+        if (value := shown[name]) in ("", ()):
+            continue
+        if isinstance(value, str):
             remember_arguments([value])
             shown[name] = redact(value)
         else:

@@ -23,6 +23,8 @@ from porcupine.history import Operation
 from support.random_calls import PATHS, ArbitraryCalls, Wire
 from support.tiers import count
 
+pytestmark = pytest.mark.integration
+
 MODEL = Model(max_txn_ops=6, max_request_bytes=2000)
 NEVER = c.Compare(b"a", "version", "<", 0)
 known_bug = recognise(affecting(["3.7.4"]))
@@ -128,7 +130,6 @@ def compare(etcd, seed, requests):
     return seen
 
 
-@pytest.mark.integration
 def test_a_few_hundred_requests(tmp_path):
     with new_etcd(tmp_path) as etcd:
         seen = compare(etcd, 0, 900)

@@ -34,6 +34,8 @@ from gauntlet.harness.engine.recorder import RunClock
 from gauntlet.workloads.client import PATHS
 from support.tiers import count
 
+pytestmark = pytest.mark.integration
+
 FLAGS = ("--bcrypt-cost=4", "--heartbeat-interval=10", "--election-timeout=50")
 USERS, ROLES, KEYS, PASSWORDS = ("ann", "ben"), ("r", "s"), (b"a", b"b", b"c"), ("one", "two")
 RESTART_EVERY = 90  # requests
@@ -326,7 +328,6 @@ def compare(folder, seed, requests, replacements):
     return seen
 
 
-@pytest.mark.integration
 def test_a_few_hundred_requests(tmp_path):
     seen = compare(tmp_path, 0, 400, 40)
     assert seen["restarts"] == 3
@@ -358,7 +359,6 @@ async def read_all_ranges(script):
         await script.stop()
 
 
-@pytest.mark.integration
 def test_every_range_against_generated_permissions(tmp_path, monkeypatch):
     script = Script(tmp_path, 0, [])
     asyncio.run(read_all_ranges(script))

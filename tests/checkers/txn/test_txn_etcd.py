@@ -25,6 +25,8 @@ from gauntlet.checkers.registry import by_name
 from gauntlet.harness.client import EtcdClient
 from porcupine import Verdict
 
+pytestmark = pytest.mark.nightly
+
 Record = dict[str, Any]
 SECONDS = 40.0
 CLIENTS, EACH, KEYS = 8, 40, 4
@@ -188,7 +190,6 @@ def _misplaced(records: list[Record]) -> None:
     one["revision"], other["revision"] = other["revision"], one["revision"]
 
 
-@pytest.mark.nightly
 @pytest.mark.parametrize("lists", [True, False], ids=["lists", "registers"])
 def test_recorded_transactions_are_valid_and_altered_ones_are_not(endpoint: str, lists: bool) -> None:
     seed = 7

@@ -191,6 +191,7 @@ def test_only_the_required_properties_decide(tmp_path, capsys, require, exit_cod
     assert (result.exit_code, states(result)["linearizability"]) == (exit_code, "violated")
     if exit_code != 1:
         assert "violated, but not required: linearizability, revisions" in headline(result)
+        assert [label for label, _ in summary_of(result).setting][:2] == ["tested", "faults"], "not survived"
     path = str(result.directory.path)
     of_the_history = 0 if exit_code == 2 else exit_code  # which cannot test durability
     assert call(["check", path]) == of_the_history
@@ -256,11 +257,6 @@ def test_check_gives_a_long_run_the_properties_of_all_its_epochs(tmp_path, capsy
     assert call(["check", str(result.directory.path), "--json"]) == 0
     checked = json.loads(capsys.readouterr().out)["properties"]
     assert checked["revisions"]["violations"] == result.properties["revisions"].violations
-
-
-def test_a_store_has_not_survived_what_broke_a_property_that_is_not_required(tmp_path):
-    result = run(tmp_path, **STALE, require=["watches"])
-    assert [label for label, _ in summary_of(result).setting][:2] == ["tested", "faults"]
 
 
 def test_many_runs_name_each_unrequired_property_once():

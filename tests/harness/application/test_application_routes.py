@@ -9,6 +9,8 @@ from contextlib import ExitStack, closing
 import pytest
 from gauntlet.harness.application.per_process_links import Dialers
 
+pytestmark = pytest.mark.integration
+
 CLIENT = """
 import os, socket, sys
 first = socket.create_connection(("127.0.0.1", int(sys.argv[1])))
@@ -19,7 +21,6 @@ sys.stdin.read()
 """
 
 
-@pytest.mark.integration
 def test_a_clients_child_acts_for_it_but_the_tests_children_do_not():
     with (
         socket.create_server(("127.0.0.1", 0)) as server,

@@ -12,6 +12,8 @@ from gauntlet.harness import cli
 from gauntlet.harness.conformance.stages.runner import Stages
 from gauntlet.harness.targets.instrumented_etcd.build import SERVER, Build
 
+pytestmark = pytest.mark.integration
+
 NODE = """#!{python}
 import runpy
 
@@ -30,7 +32,6 @@ CASES = [
 ]
 
 
-@pytest.mark.integration
 @pytest.mark.parametrize(("on_the_page", "failed"), [("3.7.0-rc.1+build.5", []), ("3.7.0", [CASES[1]])])
 def test_the_cases_expect_the_suffix(on_the_page, failed, tmp_path, capsys):
     node = tmp_path / "etcd"

@@ -13,7 +13,7 @@ from support import wait_until
 from support.hosts import MEMBERS, NEEDS, Hosts, reference
 from support.needs import need
 
-pytestmark = pytest.mark.needs(*NEEDS, "etcd")
+pytestmark = [pytest.mark.nightly, pytest.mark.needs(*NEEDS, "etcd")]
 
 SHELL = ("--shell", "ssh {host} sh")
 NO_SSH = "table inet no_ssh { chain in { type filter hook input priority 0; tcp dport 22 drop; }; }"
@@ -122,7 +122,6 @@ def begin_a_long_fault(hosts, fault):
     return gauntlet
 
 
-@pytest.mark.nightly
 @pytest.mark.parametrize("fault", ["pause", "isolate"])
 @pytest.mark.parametrize(
     "accident",
@@ -137,14 +136,12 @@ def test_a_fault_heals_by_itself(hosts, fault, accident):
     assert_healed(hosts)
 
 
-@pytest.mark.nightly
 def test_the_kernel_ends_a_partition_whose_shells_were_all_killed(hosts):
     kill_everything(hosts, begin_a_long_fault(hosts, "isolate"))
     wait_until(lambda: "elements" not in hosts.rules(2), "the rules to expire")
     hosts.wait_until_serving()
 
 
-@pytest.mark.nightly
 @pytest.mark.parametrize("fault", ["pause", "cut"])
 def test_an_interrupt_heals_before_gauntlet_ends(hosts, fault):
     plan = write_plan(hosts, fault, ["m2", "m3"][: 1 + (fault == "cut")], 600)
@@ -157,7 +154,6 @@ def test_an_interrupt_heals_before_gauntlet_ends(hosts, fault):
     assert [hosts.rules(n) for n in MEMBERS] == ["", "", ""]
 
 
-@pytest.mark.nightly
 def test_no_default_uses_the_shell(hosts, validate):
     shell = ("--shell", f"touch {hosts.folder}/opened; ssh {{host}} sh")
     run = validate(hosts, *shell, "--duration", "6", "--faults", "all,process,peer")
@@ -165,7 +161,6 @@ def test_no_default_uses_the_shell(hosts, validate):
     assert not (hosts.folder / "opened").exists()
 
 
-@pytest.mark.nightly
 @pytest.mark.parametrize(
     ("shell", "said"),
     [
@@ -183,7 +178,6 @@ def test_a_shell_that_leads_elsewhere_touches_nothing(hosts, validate, shell, sa
     assert [hosts.pid(n) for n in MEMBERS] == before
 
 
-@pytest.mark.nightly
 def test_a_partition_spares_other_ports_and_the_third_member(hosts):
     plan = write_plan(hosts, "cut", ["m1", "m2"], 600)
     gauntlet = hosts.start_gauntlet("run", "--target", hosts.target, "--rate", "20", *SHELL, *plan)
@@ -199,7 +193,6 @@ def test_a_partition_spares_other_ports_and_the_third_member(hosts):
     gauntlet.kill()
 
 
-@pytest.mark.nightly
 @pytest.mark.parametrize("by_command", [False, True])
 def test_the_last_quorum_is_taken_only_on_request(hosts, validate, by_command):
     hosts.stop(3)
@@ -219,7 +212,6 @@ def test_the_last_quorum_is_taken_only_on_request(hosts, validate, by_command):
     assert (allowed.code, "cp3 does not serve" in allowed.last) == (2, True), allowed.output
 
 
-@pytest.mark.nightly
 @pytest.mark.parametrize("is_frozen", [False, True])
 def test_a_member_that_is_not_listed_does_not_count_for_the_quorum(hosts, validate, is_frozen):
     if is_frozen:
@@ -250,7 +242,6 @@ def test_it(gauntlet_cluster):
 """
 
 
-@pytest.mark.nightly
 def test_they_are_blocks_of_a_scenario(hosts):
     (hosts.folder / "test_it.py").write_text(SCENARIO)
     (hosts.folder / "pytest.ini").write_text(
@@ -261,7 +252,6 @@ def test_they_are_blocks_of_a_scenario(hosts):
     assert_healed(hosts)
 
 
-@pytest.mark.nightly
 def test_a_member_of_a_twin_cluster_is_not_touched(hosts, validate, tmp_path_factory):
     """The twin has the same names, addresses and IDs, and differs only in when its members started."""
     started = psutil.Process(hosts.pid(2)).create_time()
@@ -273,7 +263,6 @@ def test_a_member_of_a_twin_cluster_is_not_touched(hosts, validate, tmp_path_fac
     assert "another program or member" in run.last
 
 
-@pytest.mark.nightly
 def test_a_member_that_is_restarted_during_its_pause_is_reported(hosts):
     plan = write_plan(hosts, "pause", ["m2"], 6)
     gauntlet = hosts.start_gauntlet(
@@ -287,7 +276,6 @@ def test_a_member_that_is_restarted_during_its_pause_is_reported(hosts):
     assert "m2 (cp2) restarted" in output.splitlines()[-1]
 
 
-@pytest.mark.nightly
 def test_behind_a_balancer_a_command_is_allowed_and_the_shell_is_not(hosts, validate):
     balancer, plan = f"endpoints:{hosts.balancer()}", write_plan(hosts, "pause", ["m1"], 1)
     assert (
@@ -298,7 +286,6 @@ def test_behind_a_balancer_a_command_is_allowed_and_the_shell_is_not(hosts, vali
     assert validate(hosts, *plan, "--duration=1", target=balancer).code == 0
 
 
-@pytest.mark.nightly
 def test_followers_that_cannot_reach_each_other_are_named(tmp_path, validate):
     with Hosts(tmp_path, flags=["--pre-vote"]) as hosts:
         one, other = sorted(set(MEMBERS) - {hosts.leader()})
@@ -310,7 +297,6 @@ def test_followers_that_cannot_reach_each_other_are_named(tmp_path, validate):
     assert all(word in run.last for word in ("no failover", f"cp{one}", f"cp{other}"))
 
 
-@pytest.mark.nightly
 def test_a_long_election_timeout_still_gives_a_failover(tmp_path, validate):
     with Hosts(tmp_path, flags=["--election-timeout=5000", "--heartbeat-interval=250"]) as hosts:
         run = validate(hosts, *SHELL, "--faults", "pause", "--duration", "1")

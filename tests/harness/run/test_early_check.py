@@ -13,6 +13,8 @@ from gauntlet.harness.run import run
 from porcupine.search import Verdict
 from support import until
 
+pytestmark = pytest.mark.integration
+
 
 class Impatient(Observer):
     impatient = True
@@ -24,7 +26,6 @@ class Impatient(Observer):
         self.said.append(message)
 
 
-@pytest.mark.integration
 @pytest.mark.parametrize(("mutant", "verdict"), [("lost-apply", Verdict.INVALID), ("", Verdict.VALID)])
 def test_it_tells_what_the_verdict_will_be(mutant, verdict, tmp_path, monkeypatch):
     observer, told_before_the_trials = Impatient(), []

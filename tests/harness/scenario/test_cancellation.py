@@ -6,6 +6,8 @@ from contextlib import suppress
 import pytest
 from gauntlet.harness.scenario import RpcError
 
+pytestmark = pytest.mark.integration
+
 TARGETS = ["simulated", pytest.param("etcd:3.7.4", marks=pytest.mark.nightly)]
 
 
@@ -22,7 +24,6 @@ STEPS = {
 }
 
 
-@pytest.mark.integration
 @pytest.mark.parametrize("target", TARGETS)
 @pytest.mark.parametrize("name", STEPS)
 def test_a_cancelled_change_is_not_left_half_done(start, target, name):
@@ -43,7 +44,6 @@ def test_a_cancelled_change_is_not_left_half_done(start, target, name):
     asyncio.run(steps())
 
 
-@pytest.mark.integration
 @pytest.mark.parametrize("target", TARGETS)
 def test_a_writer_goes_on_through_a_restore(start, target):
     running = start(target=target)

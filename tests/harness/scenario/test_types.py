@@ -7,6 +7,8 @@ from pathlib import Path
 
 import pytest
 
+pytestmark = pytest.mark.integration
+
 TOP = Path(__file__).resolve().parents[3]
 MISTAKES = """
 from gauntlet.harness.testing import ClusterUnderTest
@@ -30,7 +32,6 @@ async def awaiting(running: ClusterUnderTest) -> None:
 """
 
 
-@pytest.mark.integration
 def test_mypy(tmp_path):
     (file := tmp_path / "mistakes.py").write_text(MISTAKES)
     examples = [path for path in TOP.glob("examples/scenarios/*.py") if "etcd3gw" not in path.read_text()]

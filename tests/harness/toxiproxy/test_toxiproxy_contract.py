@@ -10,6 +10,8 @@ from typing import Any
 import pytest
 from gauntlet.harness.toxiproxy.client import Toxiproxy
 
+pytestmark = pytest.mark.integration
+
 Run = Callable[[Coroutine[Any, Any, None]], None]
 Handler = Callable[[asyncio.StreamReader, asyncio.StreamWriter], Awaitable[None]]
 Serving = Callable[[Handler], Any]

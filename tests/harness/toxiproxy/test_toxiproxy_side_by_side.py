@@ -8,6 +8,8 @@ from urllib.parse import quote
 import pytest
 import requests
 
+pytestmark = pytest.mark.nightly
+
 # method, path, body; in order, on servers that start empty. Bodies are sent as they are.
 EXCHANGES: list[tuple[str, str, str]] = [
     ("GET", "/proxies", ""),
@@ -185,7 +187,6 @@ def clear(server: tuple[str, int]) -> None:
         requests.delete(f"http://{host}:{port}/proxies/{quote(name, safe='')}", timeout=10)
 
 
-@pytest.mark.nightly
 def test_same_answers(embedded: tuple[str, int], real: tuple[str, int]) -> None:
     clear(embedded)
     clear(real)

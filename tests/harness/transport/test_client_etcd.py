@@ -15,6 +15,8 @@ from gauntlet.harness.client import EtcdClient
 from gauntlet.harness.transport.channel import Dial
 from gauntlet.harness.transport.tls import Tls
 
+pytestmark = pytest.mark.nightly
+
 
 def etcd_test(body: Callable[[EtcdClient], Awaitable[None]]) -> Callable[[str, Dial], None]:
     """A test that gets a client of the member, in a loop of its own, with a limit on the whole."""
@@ -176,7 +178,6 @@ async def test_many_calls_on_one_connection(client: EtcdClient) -> None:
     assert len({result.header.revision for result in results}) == 200
 
 
-@pytest.mark.nightly
 def test_tls_is_asked_for_and_plain_servers_are_not_mistaken(etcd: str, dial: Dial) -> None:
     """A plain server cannot complete the handshake: nothing is sent, so the failure is definite."""
 

@@ -9,6 +9,8 @@ from gauntlet.harness.transport.gateway import GatewayChannel
 from wsproto import ConnectionType, WSConnection
 from wsproto.events import AcceptConnection
 
+pytestmark = pytest.mark.integration
+
 
 async def accept_and_say_nothing(reader, writer):
     protocol = WSConnection(ConnectionType.SERVER)
@@ -19,7 +21,6 @@ async def accept_and_say_nothing(reader, writer):
         await reader.read()
 
 
-@pytest.mark.integration
 def test_a_store_that_never_responds_does_not_hang_the_caller():
     async def ask():
         async with await asyncio.start_server(accept_and_say_nothing, "127.0.0.1", 0) as server:
@@ -35,7 +36,6 @@ def test_a_store_that_never_responds_does_not_hang_the_caller():
     assert refused.value.code is Code.DEADLINE_EXCEEDED
 
 
-@pytest.mark.integration
 def test_a_handshake_that_times_out_closes_its_connection():
     async def ask():
         closed = asyncio.Event()

@@ -13,6 +13,8 @@ from typing import Any
 
 import pytest
 
+pytestmark = pytest.mark.nightly
+
 KEY = "dGhlIHNhbXBsZSBub25jZQ=="
 TEXT, BINARY, CLOSE, PING, PONG = 1, 2, 8, 9, 10
 
@@ -181,7 +183,6 @@ def tokens(endpoint: str) -> list[Any]:
     return seen
 
 
-@pytest.mark.nightly
 def test_the_same_as_etcd(start_cluster: Callable[..., Any], ports: Callable[[int], list[int]]) -> None:
     endpoints = {kind: start_cluster(kind, ports(2)).endpoints[0] for kind in ("upstream", "reference")}
     for script in (watches, calls, refusals, tokens):
@@ -200,7 +201,6 @@ def test_the_same_as_etcd(start_cluster: Callable[..., Any], ports: Callable[[in
     assert tokens(endpoints["reference"]) == tokens(endpoints["upstream"])
 
 
-@pytest.mark.nightly
 def test_calls_with_an_answer(start_cluster: Callable[..., Any], ports: Callable[[int], list[int]]) -> None:
     """etcd reads the body to its end first, which never comes over a WebSocket: nothing to compare."""
     endpoint = start_cluster("reference", ports(2)).endpoints[0]
@@ -213,7 +213,6 @@ def test_calls_with_an_answer(start_cluster: Callable[..., Any], ports: Callable
             assert client.receive() == (0, None)
 
 
-@pytest.mark.nightly
 def test_a_watch(start_cluster: Callable[..., Any], ports: Callable[[int], list[int]]) -> None:
     endpoint = start_cluster("reference", ports(2)).endpoints[0]
     seen = watches(endpoint)

@@ -12,8 +12,9 @@ import support
 from support.ctl_runs import Run, printed
 from support.proxy_stage import Stage
 
+pytestmark = pytest.mark.nightly
 
-@pytest.mark.nightly
+
 def test_revoked_clients_are_refused_and_failed_calls_logged(
     authority: Any, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -11,6 +11,8 @@ from typing import Any
 import pytest
 from support import wait_until
 
+pytestmark = pytest.mark.nightly
+
 
 def b64(text: str) -> str:
     return base64.b64encode(text.encode()).decode()
@@ -59,7 +61,6 @@ def post(endpoint: str, path: str, body: dict[str, Any]) -> dict[str, Any]:
     return shown
 
 
-@pytest.mark.nightly
 def test_hashes_of_equal_histories(
     start_cluster: Callable[..., Any],
     ports: Callable[[int], list[int]],

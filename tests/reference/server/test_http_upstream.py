@@ -9,6 +9,8 @@ from typing import Any
 
 import pytest
 
+pytestmark = pytest.mark.nightly
+
 EMPTY = "Content-Length: 0\r\n"
 JSON = "Content-Length: 2\r\n"
 REQUESTS = [
@@ -73,7 +75,6 @@ def complete(data: bytes) -> bool:
     return length is not None and len(body) >= int(length[1])
 
 
-@pytest.mark.nightly
 def test_the_same_answers(start_cluster: Callable[..., Any], ports: Callable[[int], list[int]]) -> None:
     theirs, ours = (start_cluster(kind, ports(2)).endpoints[0] for kind in ("upstream", "reference"))
     differ = {}

@@ -9,10 +9,11 @@ from typing import Any
 
 import pytest
 
+pytestmark = pytest.mark.nightly
+
 DEADLINE = 20.0
 
 
-@pytest.mark.nightly
 def test_plain_and_secure_on_one_port(
     launch: Callable[..., Any], ports: Callable[[int], list[int]], authority: Any
 ) -> None:

@@ -10,10 +10,11 @@ from typing import Any
 
 import pytest
 
+pytestmark = pytest.mark.nightly
+
 VALIDATOR = Path(__file__).resolve().parents[3] / "scripts" / "validate_raft_trace.py"
 
 
-@pytest.mark.nightly
 @pytest.mark.needs("tlc", "go")
 def test_a_running_cluster_follows_the_specification(
     start_cluster: Any, ports: Callable[[int], list[int]], tmp_path: Path

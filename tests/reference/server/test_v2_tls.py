@@ -13,10 +13,11 @@ from support.ctl_runs import Result, Run, member
 from support.dns_server import resolver_of
 from support.v2_servers import Server, witness
 
+pytestmark = pytest.mark.integration
+
 PROXY = "--proxy=on", "--proxy-dial-timeout=60000"  # a busy machine takes its time for a handshake
 
 
-@pytest.mark.integration
 def test_a_certificate_names_the_user(
     authority: Any, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -58,7 +59,6 @@ def test_a_certificate_names_the_user(
             proxy.stop()
 
 
-@pytest.mark.integration
 def test_a_proxy_with_tls_on_all_sides_is_found_in_dns(
     authority: Any, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -94,7 +94,6 @@ def test_a_proxy_with_tls_on_all_sides_is_found_in_dns(
         assert "dns lookup errors" in ctl("-D unknown.test get /a").err
 
 
-@pytest.mark.integration
 @pytest.mark.parametrize(("kind", "status"), [("node", 401), ("etcd", 200)])
 def test_whom_v2_takes_the_caller_of_a_proxy_for(
     authority: Any, tmp_path: Path, kind: str, status: int

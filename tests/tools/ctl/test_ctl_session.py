@@ -28,6 +28,8 @@ from gauntlet.api.messages import services
 from gauntlet.api.wire.http2_client import Http2Channel
 from support.ctl_runs import Run, member
 
+pytestmark = pytest.mark.integration
+
 SESSION = Path(__file__).with_name("session.txt")
 ENDPOINT, PEER = "unix://client:1", "unix://peer:1"
 FLAGS = [
@@ -112,7 +114,6 @@ def _without_new_member(out: str, new: int) -> str:
     return re.sub(r"^(NEW, .*\n)(.*\n)", r"\2\1", out)
 
 
-@pytest.mark.integration
 @pytest.mark.parametrize(
     ("client", "server"),
     [

@@ -22,7 +22,7 @@ from gauntlet.harness.targets.local.certificates import make_certificates
 from gauntlet.harness.transport.tls import Tls
 from support.proxy_stage import Running, Stage, case
 
-pytestmark = pytest.mark.xdist_group("proxy cases")
+pytestmark = [pytest.mark.integration, pytest.mark.xdist_group("proxy cases")]
 
 WATCHERS = "etcd_debugging_mvcc_watcher_total"
 PROGRESS = pb.WatchRequest(progress_request={})
@@ -58,7 +58,6 @@ def own(proxy: Running, name: str) -> float:
 # Watches.
 
 
-@pytest.mark.integration
 @case()
 async def test_watches_of_a_range_share_one_and_each_gets_its_own_view(stage: Stage) -> None:
     client = await stage.connect(stage.proxy)
@@ -91,7 +90,6 @@ async def test_watches_of_a_range_share_one_and_each_gets_its_own_view(stage: St
     await support.until(lambda: stage.member.metric(WATCHERS) <= before, "the end of the shared watch")
 
 
-@pytest.mark.integration
 @case(etcd_fails="it attaches the new watch to the one that has ended")
 async def test_a_compacted_watch_does_not_silence_later_ones(stage: Stage) -> None:
     client = await stage.connect(stage.proxy)
@@ -104,7 +102,6 @@ async def test_a_compacted_watch_does_not_silence_later_ones(stage: Stage) -> No
     assert [event.kv.value for event in await events(new, 1)] == [b"2"]
 
 
-@pytest.mark.integration
 @case(etcd_fails="it ignores watch_id")
 async def test_a_watch_has_the_id_that_its_client_chose(stage: Stage) -> None:
     create = pb.WatchRequest(create_request={"key": b"id", "watch_id": 7})
@@ -113,7 +110,6 @@ async def test_a_watch_has_the_id_that_its_client_chose(stage: Stage) -> None:
     assert "duplicate watch ID" in (await stream.receive()).cancel_reason
 
 
-@pytest.mark.integration
 @case(etcd_fails="it drops progress requests")
 async def test_progress_speaks_for_all_ranges_of_a_stream(stage: Stage) -> None:
     client = await stage.connect(stage.proxy)
@@ -128,7 +124,6 @@ async def test_progress_speaks_for_all_ranges_of_a_stream(stage: Stage) -> None:
     assert (progress.watch_id, progress.header.revision) == (-1, revision)
 
 
-@pytest.mark.integration
 @case(etcd_fails="it drops progress requests")
 async def test_progress_does_not_wait_for_the_start_of_another_watch(stage: Stage) -> None:
     client = await stage.connect(stage.proxy)
@@ -139,7 +134,6 @@ async def test_progress_does_not_wait_for_the_start_of_another_watch(stage: Stag
         assert (await stream.receive()).header.revision == revision
 
 
-@pytest.mark.integration
 @case(etcd_fails="it ignores fragment")
 async def test_fragments_go_to_those_who_asked(stage: Stage) -> None:
     client = await stage.connect(stage.proxy)
@@ -155,7 +149,6 @@ async def test_fragments_go_to_those_who_asked(stage: Stage) -> None:
         assert (await cut.receive()).fragment == more
 
 
-@pytest.mark.integration
 @case(etcd_fails="it queues 1,024 responses of any size for a stream")
 async def test_a_slow_watcher_costs_little_memory_and_misses_nothing(stage: Stage) -> None:
     client, writer = await stage.connect(stage.proxy), await stage.connect(stage.member)
@@ -177,7 +170,6 @@ async def test_a_slow_watcher_costs_little_memory_and_misses_nothing(stage: Stag
     assert told == keys
 
 
-@pytest.mark.integration
 @case()
 async def test_watches_and_leases_outlive_the_endpoint(stage: Stage) -> None:
     """The two endpoints are gateways to one member."""
@@ -203,7 +195,6 @@ async def test_watches_and_leases_outlive_the_endpoint(stage: Stage) -> None:
         assert (await renewals.receive()).TTL == 600
 
 
-@pytest.mark.integration
 @case(etcd_fails="it does not pass on the request for a leader")
 async def test_streams_that_require_a_leader_end_without_one(stage: Stage) -> None:
     member = stage.start_member("--heartbeat-interval=10", "--election-timeout=100")
@@ -220,7 +211,6 @@ async def test_streams_that_require_a_leader_end_without_one(stage: Stage) -> No
 # Leases.
 
 
-@pytest.mark.integration
 @case()
 async def test_keep_alives_share_a_stream(stage: Stage) -> None:
     client = await stage.connect(stage.proxy)
@@ -234,7 +224,6 @@ async def test_keep_alives_share_a_stream(stage: Stage) -> None:
     assert stage.member.metric(started) == before + 1
 
 
-@pytest.mark.integration
 @case(etcd_fails="it renews on its own schedule, a third of the TTL later")
 async def test_each_keep_alive_is_answered(stage: Stage) -> None:
     client = await stage.connect(stage.proxy)
@@ -248,7 +237,6 @@ async def test_each_keep_alive_is_answered(stage: Stage) -> None:
 # The cache.
 
 
-@pytest.mark.integration
 @case()
 async def test_serializable_reads_are_cached_until_a_write(stage: Stage) -> None:
     client, direct = await stage.connect(stage.proxy), await stage.connect(stage.member)
@@ -265,7 +253,6 @@ async def test_serializable_reads_are_cached_until_a_write(stage: Stage) -> None
     assert (await client.get(b"cache/", b"cache0")).kvs[0].value == b"3"
 
 
-@pytest.mark.integration
 @case(etcd_fails="its entries do not expire")
 async def test_the_cache_follows_writes_that_bypass_it(stage: Stage) -> None:
     client, direct = await stage.connect(stage.proxy), await stage.connect(stage.member)
@@ -275,7 +262,6 @@ async def test_the_cache_follows_writes_that_bypass_it(stage: Stage) -> None:
         await asyncio.sleep(0.05)
 
 
-@pytest.mark.integration
 @case(etcd_fails="its cache answers anybody")
 async def test_nobody_gains_rights_from_another_caller(stage: Stage) -> None:
     proxy = stage.start_proxy(stage.start_member().address, "--debug")
@@ -305,7 +291,6 @@ async def test_nobody_gains_rights_from_another_caller(stage: Stage) -> None:
 # Other calls.
 
 
-@pytest.mark.integration
 @case(etcd_fails="it panics")
 async def test_an_empty_operation_is_refused(stage: Stage) -> None:
     proxy = stage.proxy if stage.ours else stage.start_proxy(stage.member.address)
@@ -314,7 +299,6 @@ async def test_an_empty_operation_is_refused(stage: Stage) -> None:
     assert refusal.value == errors.KEY_NOT_FOUND
 
 
-@pytest.mark.integration
 @case(etcd_fails="it writes a key that it does not own twice")
 async def test_a_put_with_leasing_is_applied_once(stage: Stage) -> None:
     client = await stage.connect(
@@ -324,7 +308,6 @@ async def test_a_put_with_leasing_is_applied_once(stage: Stage) -> None:
     assert (await (await stage.connect(stage.member)).get(b"once")).kvs[0].version == 1
 
 
-@pytest.mark.integration
 @case(etcd_fails="it turns the code into Unknown")
 async def test_errors_keep_their_code(stage: Stage) -> None:
     with pytest.raises(RpcError) as refusal:
@@ -332,7 +315,6 @@ async def test_errors_keep_their_code(stage: Stage) -> None:
     assert refusal.value == errors.FUTURE_REV
 
 
-@pytest.mark.integration
 @case()
 async def test_a_namespace_holds_keys_watches_and_leases(stage: Stage) -> None:
     client = await stage.connect(stage.start_proxy(stage.member.address, "--namespace=app/"))
@@ -354,7 +336,6 @@ async def test_a_namespace_holds_keys_watches_and_leases(stage: Stage) -> None:
         await client.put(b"", b"")
 
 
-@pytest.mark.integration
 @case(etcd_fails="locks and elections bypass the namespace")
 async def test_a_namespace_holds_locks_and_elections(stage: Stage) -> None:
     client = await stage.connect(stage.start_proxy(stage.member.address, "--namespace=tenant/"))
@@ -375,7 +356,6 @@ async def test_a_namespace_holds_locks_and_elections(stage: Stage) -> None:
     assert stored == [b"tenant/" + leader.key, b"tenant/" + lock.key]
 
 
-@pytest.mark.integration
 @case()
 async def test_registration_pages_and_limits(stage: Stage) -> None:
     pages = f"127.0.0.1:{support.free_port()}"
@@ -407,7 +387,6 @@ async def test_registration_pages_and_limits(stage: Stage) -> None:
     assert other.process.wait(support.DEADLINE) in (0, -signal.SIGTERM)
 
 
-@pytest.mark.integration
 @case()
 async def test_tls_on_both_sides(stage: Stage) -> None:
     inner, outer = (make_certificates(stage.folder / side) for side in ("inner", "outer"))
@@ -421,7 +400,6 @@ async def test_tls_on_both_sides(stage: Stage) -> None:
                 await client.get(b"k")
 
 
-@pytest.mark.integration
 @case(etcd_fails="its certificate names no host")
 async def test_self_signed_certificates(stage: Stage) -> None:
     member = stage.start_member("--auto-tls", tls=True)
@@ -438,7 +416,6 @@ async def test_self_signed_certificates(stage: Stage) -> None:
 # The gateway.
 
 
-@pytest.mark.integration
 @case()
 async def test_the_gateway_skips_an_endpoint_until_it_is_back(stage: Stage) -> None:
     ports = support.free_ports(2)

@@ -19,7 +19,7 @@ from gauntlet.proxy.cluster import RANGE, Cluster
 from support.proxy_stage import QUIET, Stage, case, flags
 from support.v2_servers import witness
 
-pytestmark = pytest.mark.xdist_group("proxy leasing")
+pytestmark = [pytest.mark.integration, pytest.mark.xdist_group("proxy leasing")]
 OPTIONS = "--namespace=app/", "--experimental-leasing-prefix=owners/"
 TXN = "/etcdserverpb.KV/Txn"
 
@@ -55,7 +55,6 @@ async def own(client: EtcdClient, key: bytes) -> int:
             return claims[0].lease
 
 
-@pytest.mark.integration
 @case()
 async def test_the_owner_answers_without_the_member_until_its_lease_may_be_over(stage: Stage) -> None:
     client, direct = await proxy(stage), await stage.connect(stage.member)
@@ -80,7 +79,6 @@ async def test_the_owner_answers_without_the_member_until_its_lease_may_be_over(
         assert await read(client, b"alone") == [b"bypassed"]
 
 
-@pytest.mark.integration
 @case()
 async def test_every_kind_of_write_reaches_the_owner(stage: Stage) -> None:
     owner, other = await proxy(stage), await proxy(stage)
@@ -103,7 +101,6 @@ async def test_every_kind_of_write_reaches_the_owner(stage: Stage) -> None:
     assert await read(owner, b"w5") == []
 
 
-@pytest.mark.integration
 @case()
 async def test_a_write_that_was_given_up_cannot_apply_unnoticed(stage: Stage) -> None:
     client, direct = await proxy(stage), await stage.connect(stage.member)
@@ -123,7 +120,6 @@ async def test_a_write_that_was_given_up_cannot_apply_unnoticed(stage: Stage) ->
     assert await read(client, b"late") == await read(direct, b"app/late")
 
 
-@pytest.mark.integration
 @case()
 async def test_a_writer_waits_for_the_lease_of_a_dead_owner(stage: Stage) -> None:
     client, direct = await proxy(stage), await stage.connect(stage.member)
@@ -138,7 +134,6 @@ async def test_a_writer_waits_for_the_lease_of_a_dead_owner(stage: Stage) -> Non
     assert await read(client, b"dead") == [b"1"]
 
 
-@pytest.mark.integration
 @case()
 async def test_claims_end_when_the_proxy_is_full_and_when_it_stops(stage: Stage) -> None:
     direct = await stage.connect(stage.member)
@@ -154,7 +149,6 @@ async def test_claims_end_when_the_proxy_is_full_and_when_it_stops(stage: Stage)
     assert await read(direct, b"app/owners/third") == []
 
 
-@pytest.mark.integration
 @pytest.mark.parametrize("release", ["3.4", pytest.param("newest", marks=pytest.mark.nightly)])
 def test_etcds_proxy_and_ours_take_keys_from_each_other(stage: Stage, release: str, tmp_path: Any) -> None:
     @case()

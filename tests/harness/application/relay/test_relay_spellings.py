@@ -20,6 +20,8 @@ from support.bystander import Bystander
 from support.needs import need
 from support.relay_wire import Wire
 
+pytestmark = pytest.mark.integration
+
 KEYS = [b"a", b"ab", b"\xfb\xff\xfe", b"b?>~"]
 ROLES = ["a", "é", "\U0001f600", 'q"/']
 METHODS = [

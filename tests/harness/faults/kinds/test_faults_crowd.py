@@ -13,8 +13,9 @@ from gauntlet.harness.targets import TargetOptions, create_target
 from gauntlet.harness.tools.spawn import spawn
 from support import until
 
+pytestmark = pytest.mark.integration
 
-@pytest.mark.integration
+
 @pytest.mark.skipif(resource.getrlimit(resource.RLIMIT_NOFILE)[1] < 4096, reason="ulimit -Hn is below 4096")
 def test_a_crowd_comes_and_goes(run: Any, tmp_path: Path) -> None:
     target = create_target("reference", TargetOptions(tmp_path, nodes=1, proxied=False, few_files=True))
@@ -35,7 +36,6 @@ def test_a_crowd_comes_and_goes(run: Any, tmp_path: Path) -> None:
     run(main())
 
 
-@pytest.mark.integration
 def test_only_the_soft_limit_of_a_program_is_lowered(run: Any, tmp_path: Path) -> None:
     async def main() -> None:
         await spawn(["/bin/cat", "/proc/self/limits"], tmp_path / "log", files=77).wait(60.0)

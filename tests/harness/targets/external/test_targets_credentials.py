@@ -19,6 +19,8 @@ from gauntlet.harness.targets import Target, TargetOptions, create_target
 from gauntlet.harness.targets.external.unrecorded_client import Session
 from gauntlet.harness.targets.target_from_options import attach
 
+pytestmark = pytest.mark.integration
+
 Run = Callable[[Coroutine[Any, Any, None]], None]
 PASSWORD = "hard to guess"
 
@@ -36,7 +38,6 @@ async def turn_auth_on(target: Target) -> None:
             await client.get(b"k")
 
 
-@pytest.mark.integration
 def test_a_run_logs_in_and_tells_nobody_how(tmp_path: Path, run: Run) -> None:
     cheap = ("--bcrypt-cost=4",)  # every client logs in
     ours = TargetOptions(tmp_path / "theirs", nodes=1, toxiproxy="embedded", tls=True, flags=cheap)
@@ -68,7 +69,6 @@ def test_a_run_logs_in_and_tells_nobody_how(tmp_path: Path, run: Run) -> None:
     run(main())
 
 
-@pytest.mark.integration
 def test_unrecorded_calls_and_conformance_log_in_again_when_their_token_ends(tmp_path, run, monkeypatch):
     monkeypatch.setenv("ETCDCTL_USER", f"root:{PASSWORD}")
     ours = TargetOptions(tmp_path / "theirs", nodes=1, toxiproxy="embedded", flags=("--bcrypt-cost=4",))

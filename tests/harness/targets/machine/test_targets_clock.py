@@ -17,6 +17,8 @@ from gauntlet.harness.targets.machine.strace_disk_faults import Disk
 from gauntlet.harness.tools.spawn import spawn
 from support.needs import need
 
+pytestmark = pytest.mark.integration
+
 DAY = 86_400.0
 SOURCE = Path(__file__).with_name("clock.s")
 # Says how far its clocks are from those of the system, which it asks past the vDSO.
@@ -34,7 +36,6 @@ while True:
 """
 
 
-@pytest.mark.integration
 @pytest.mark.skipif(missing_for_clocks() is not None, reason="the clocks of processes cannot be changed here")
 @pytest.mark.parametrize("disk_fault", [False, True])
 def test_a_clock_jumps_and_runs_slow_for_one_process(tmp_path: Path, disk_fault: bool) -> None:
@@ -80,7 +81,6 @@ def test_a_clock_jumps_and_runs_slow_for_one_process(tmp_path: Path, disk_fault:
     asyncio.run(main())
 
 
-@pytest.mark.integration
 @pytest.mark.skipif(
     not (missing_for_clocks() is None and shutil.which("as") and shutil.which("objcopy")),
     reason="there is no assembler",

@@ -16,7 +16,7 @@ import support
 from gauntlet.harness.targets.machine.strace_disk_faults import Disk
 from gauntlet.harness.tools.spawn import Child, spawn
 
-pytestmark = pytest.mark.needs("strace")
+pytestmark = [pytest.mark.integration, pytest.mark.needs("strace")]
 
 # Writes to two files, and says how each write ended.
 PROGRAM = """
@@ -64,7 +64,6 @@ async def writing(
         await child.stop(0)
 
 
-@pytest.mark.integration
 def test_writes_fail_until_they_are_left_alone(tmp_path: Path) -> None:
     async def main() -> None:
         async with writing(tmp_path, tmp_path / "other") as (disk, child, log):
@@ -98,7 +97,6 @@ while True:
 """
 
 
-@pytest.mark.integration
 def test_a_write_that_fails_as_the_disk_is_mended_is_counted(tmp_path: Path) -> None:
     """A member that ends of a write that nobody counted would be blamed for it."""
 
@@ -115,7 +113,6 @@ def test_a_write_that_fails_as_the_disk_is_mended_is_counted(tmp_path: Path) -> 
     asyncio.run(main())
 
 
-@pytest.mark.integration
 def test_of_two_faults_that_come_at_once_the_later_holds(tmp_path: Path) -> None:
     async def main() -> None:
         async with writing(tmp_path) as (disk, child, log):
@@ -126,7 +123,6 @@ def test_of_two_faults_that_come_at_once_the_later_holds(tmp_path: Path) -> None
     asyncio.run(main())
 
 
-@pytest.mark.integration
 @pytest.mark.parametrize("held", ["its output", "its syncs"])
 def test_a_process_waits_while_something_is_held(held: str, tmp_path: Path) -> None:
     async def main() -> None:
@@ -143,7 +139,6 @@ def test_a_process_waits_while_something_is_held(held: str, tmp_path: Path) -> N
     asyncio.run(main())
 
 
-@pytest.mark.integration
 @pytest.mark.parametrize("named", ["db", "log"])
 def test_only_the_syncs_of_the_file_that_is_named_are_delayed(named: str, tmp_path: Path) -> None:
     async def main() -> None:
@@ -170,7 +165,6 @@ for number in range(10**6):
 """
 
 
-@pytest.mark.integration
 def test_a_loss_of_power_takes_only_what_was_not_synced(tmp_path: Path) -> None:
     missing = []
 

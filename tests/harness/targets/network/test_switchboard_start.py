@@ -5,8 +5,9 @@ import sys
 
 import pytest
 
+pytestmark = pytest.mark.integration
 
-@pytest.mark.integration
+
 def test_the_switchboard_loads_no_target():
     program = "import sys, gauntlet.harness.targets.network.peer_switchboard; print(*sys.modules)"
     modules = subprocess.check_output([sys.executable, "-c", program], text=True).split()
