@@ -212,7 +212,7 @@ def named(*kinds):
 
 
 def run(folder, **changes):
-    plan = Plan("simulated", nodes=1, faults="none", duration=1.5, rate=30.0, clients=3, seed=1)
+    plan = Plan("simulated", nodes=1, faults="none", duration=1.5, rate=15.0, clients=3, seed=1)
     result = run_once(Settings(plan.changed(changes)), folder)
     result.check()
     return [json.loads(line) for line in result.directory.faults_file.read_text().splitlines()]

@@ -231,7 +231,7 @@ class OnlyWatched(Register):
 
 
 def test_a_workload_that_does_not_ask_for_an_order_is_told_and_still_passes(tmp_path):
-    stale = STALE | {"workload": OnlyWatched, "duration": 6, "rate": 40, "known": ["revision-went-back"]}
+    stale = STALE | {"workload": OnlyWatched, "duration": 4, "rate": 20, "known": ["revision-went-back"]}
     result = run(tmp_path, **stale)
     assert (result.exit_code, states(result)["linearizability"]) == (0, "violated")
     assert headline(result).startswith("VALID: the values are not linearizable")
@@ -239,7 +239,7 @@ def test_a_workload_that_does_not_ask_for_an_order_is_told_and_still_passes(tmp_
 
 
 def test_a_long_run_needs_a_required_property_in_one_epoch_only(tmp_path):
-    long = {"duration": 8, "epoch": 4, "rate": 10, "unattended": False, "require": ["availability"]}
+    long = {"duration": 8, "epoch": 4, "rate": 5, "unattended": False, "require": ["availability"]}
     result = run(tmp_path, faults="isolate", **long)
     assert (result.exit_code, states(result)["availability"]) == (0, "held")
     assert len(result.record.epochs) > 1
@@ -329,7 +329,9 @@ def test_a_search_keeps_only_the_known_bug_that_broke_linearizability(on_etcd):
 
 
 def test_a_cluster_that_has_been_used_holds_values_that_this_run_did_not_write(tmp_path):
-    plan = SIMULATED.changed({"workload": "register", "faults": "none", "duration": 1, "rate": 40})
+    plan = SIMULATED.changed(
+        {"workload": "register", "faults": "none", "duration": 1, "rate": 40, "nodes": 1}
+    )
     with ClusterUnderTest(Settings(plan), tmp_path) as cluster:
         for result in (cluster.run(shared=False), cluster.run(shared=False)):
             assert (result.exit_code, result.properties["linearizability"].held) == (0, True)

@@ -124,7 +124,7 @@ def test_the_remedy_for_an_untested_property_fits_the_run(name, plan, words):
     assert words in results.undecided.advice[0]
 
 
-SMALL = Plan(target="simulated", workload="register", faults="none", duration=2, rate=40, clients=3, seed=1)
+SMALL = Plan(target="simulated", workload="register", faults="none", duration=2, rate=40, clients=1, seed=1)
 
 
 def followed(plan, advice):

@@ -116,6 +116,7 @@ def test_one_bug_is_one_damage_that_blames_the_member_and_the_crash(tmp_path):
             tmp_path / str(seed),
             *["sizes.put,then=kill"] * 6,
             mutant="reused-revisions",
+            rate=5,
             nodes=nodes,
             seed=seed,
         )

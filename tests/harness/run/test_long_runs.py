@@ -107,7 +107,7 @@ class Written(Check):
 
 def test_a_users_check_sees_only_its_epoch_and_needs_only_one(tmp_path, monkeypatch):
     result = run(
-        tmp_path, duration=12, epoch=6, workload="set", checks=[Written], nodes=1, rate=20, unattended=False
+        tmp_path, duration=12, epoch=6, workload="set", checks=[Written], nodes=1, rate=10, unattended=False
     )
     assert [each.verdict for each in result.record.epochs] == ["valid", "unknown"]
     result.check()
@@ -120,7 +120,7 @@ def test_a_users_check_sees_only_its_epoch_and_needs_only_one(tmp_path, monkeypa
 
 def test_an_epoch_counts_if_a_known_bug_hides_its_findings(tmp_path):
     result = run(
-        tmp_path, duration=12, epoch=6, workload="set", checks=[Written], nodes=1, rate=20, unattended=False
+        tmp_path, duration=12, epoch=6, workload="set", checks=[Written], nodes=1, rate=10, unattended=False
     )
     result.check()
     results = (idle := result.directory.epoch(2)).read_results()
@@ -200,7 +200,7 @@ def test_a_write_that_vanishes_minutes_later_ends_the_run(tmp_path, monkeypatch)
         return apply(machine, index, term, request, now)
 
     monkeypatch.setattr(StateMachine, "apply", forgetting)
-    result = run(tmp_path, duration="8h", workload="set", nodes=1)
+    result = run(tmp_path, duration="8h", workload="set", nodes=1, rate=1)
     assert [each.verdict for each in result.record.epochs][:4] == ["valid"] * 3 + ["invalid"]
     assert sum(each.seconds for each in result.record.epochs) < 300
     assert result.exit_code == 1

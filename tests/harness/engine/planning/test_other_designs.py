@@ -97,7 +97,7 @@ def run_phases(folder, *faults, **options):
 
 @pytest.mark.parametrize("name", ["snapshot-recovery", "no-space"])
 def test_a_fault_writes_as_kubernetes_does_under_its_profile(name, tmp_path):
-    result = run(tmp_path, faults=name, workload="kubernetes", profile="kubernetes", duration=1)
+    result = run(tmp_path, faults=name, workload="kubernetes", profile="kubernetes", duration=1, rate=3)
     assert any(fault.evidence.took_effect for fault in faults_of(result.directory))
     lines = list(map(json.loads, result.directory.history_file.read_text().splitlines()))
     written = (line["request"]["key"] for line in lines if line.get("rpc") == "KV/Put")

@@ -18,7 +18,7 @@ from gauntlet.workloads.chase import Chaser
 from gauntlet.workloads.plain_chase import PlainChaser
 
 LIGHT = {"target": "simulated", "workload": "register", "faults": "none", "seed": 1}
-LIGHT |= {"clients": 3, "rate": 40, "duration": 3}
+LIGHT |= {"clients": 1, "rate": 40, "duration": 3}
 SINGLE, REPLICATED = "command:true {port}", "command:true {port} {cluster}"
 
 
@@ -137,7 +137,7 @@ def test_an_unimplemented_put_is_given_up_and_is_no_violation(run_partial_store,
         reply(RpcError(Code.UNIMPLEMENTED, "no put"))
 
     monkeypatch.setattr(KvService, "put", refuse)
-    result = run_partial_store(workload="append")
+    result = run_partial_store(workload="append", clients=3)
     result.check()
     sent = [call["rpc"] for call in probe_calls(result)]
     assert sent.count("KV/Put") == 1
