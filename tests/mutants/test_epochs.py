@@ -109,7 +109,7 @@ def test_a_stream_grows_old(run, monkeypatch):
 
     monkeypatch.setattr(WatchStream, "_deliver", unless_old)
     assert "watch-stalled" in codes(
-        run(workload="register", duration=150, rate=3, clients=1, unattended=True)
+        run(workload="register", duration=130, rate=2, clients=1, unattended=True)
     )
 
 

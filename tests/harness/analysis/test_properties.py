@@ -175,7 +175,7 @@ def test_nothing_holds_in_a_run_that_proves_nothing(spoiler):
 
 
 def test_a_run_saves_what_it_has_tested(tmp_path):
-    result = run(tmp_path, workload="mixed", faults="kill", clients=20, duration=4, rate=30)
+    result = run(tmp_path, workload="mixed", faults="kill", clients=12, duration=4, rate=30)
     assert {name for name, state in states(result).items() if state != "held"} == {"administration"}
     saved = json.loads(result.directory.results_file.read_text())["properties"]
     assert result.record.went_through.writes_before_a_crash > 0

@@ -8,7 +8,7 @@ from gauntlet.harness.hunt.attempt import _begun
 from gauntlet.harness.records.schema import Evidence, FaultRecord, RequestedFault
 from gauntlet.harness.testing import Settings, run_once
 
-LIGHT = {"target": "simulated", "workload": "register", "rate": 10, "clients": 3, "seed": 1, "nodes": 1}
+LIGHT = {"target": "simulated", "workload": "register", "rate": 5, "clients": 3, "seed": 1, "nodes": 1}
 WORKED, MISSED, REFUSED = Evidence(took_effect=True), Evidence(proof="nothing"), Evidence(refused="no leader")
 
 

@@ -12,6 +12,7 @@ from pathlib import Path
 
 import click
 import pytest
+from gauntlet.harness import pytest_plugin
 from gauntlet.harness.application.process import COPY, ENDPOINTS
 from gauntlet.harness.cli import call, main, settings
 from gauntlet.harness.cli.option_types import OutputPath
@@ -20,7 +21,6 @@ from gauntlet.harness.known_bugs.table import SPOILING
 from gauntlet.harness.settings.options import OPTIONS
 from gauntlet.harness.settings.pytest_layers import for_test
 from gauntlet.harness.settings.pytest_options import PYTEST_OPTIONS, option_name, setting
-from support import ONLY_OUR_PLUGIN
 
 pytest_plugins = ["pytester"]
 
@@ -397,9 +397,11 @@ def test_only_examine_takes_etcdctls_cluster(monkeypatch, capsys, line, store, t
 
 @pytest.mark.parametrize("name", [name for name, option in PYTEST_OPTIONS.items() if not option.is_switch])
 def test_an_option_of_pytest(pytester, name):
+    pytester.plugins.append(pytest_plugin)  # `-p` would search all installed packages each time
+
     def parse(*texts):
         words = [f"{option_name(name)}={text}" for text in texts]
-        config = pytester.parseconfig(*ONLY_OUR_PLUGIN, *words)
+        config = pytester.parseconfig("--disable-plugin-autoload", "--assert=plain", *words)
         resolved = for_test(config)
         return resolved.values.get(name, setting(config, name)), "\n".join(resolved.notes())
 

@@ -311,7 +311,7 @@ def test_the_test_rules_then_the_command_line_then_the_file(
     pytester.makeini(f"[pytest]\ngauntlet_target = {ini[0]}\ngauntlet_seed = {ini[1]}\n")
     make(
         pytester,
-        f"workload='register', faults='none', duration=0.5, clients=4, rate=120, {mark}",
+        f"workload='register', faults='none', duration=0.5, clients=4, rate=120, nodes=1, {mark}",
         f"{READ_PLAN}assert (plan['target'], plan['seed']) == ('{target}', {seed})",
     )
     pytester.runpytest_inprocess(*OPTIONS, *options).assert_outcomes(passed=1)

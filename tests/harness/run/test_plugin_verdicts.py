@@ -16,7 +16,7 @@ from support import ONLY_OUR_PLUGIN
 pytest_plugins = ["pytester"]
 
 OPTIONS = [*ONLY_OUR_PLUGIN, "-p", "rerunfailures", "-p", "no:cacheprovider", "-W", "default"]
-LOAD = "workload='register', faults='none', duration=0.5, clients=4, rate=120"
+LOAD = "workload='register', faults='none', duration=0.5, clients=4, rate=120, nodes=2"
 WARNING = "*UnseenVerdictWarning: INVALID on fake:stale*"
 
 

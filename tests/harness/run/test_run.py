@@ -117,7 +117,7 @@ def test_a_recheck_says_the_same(fakes: list[Any], tmp_path: Path) -> None:
 
 def test_the_seed_decides_the_operations(fakes: list[Any], tmp_path: Path) -> None:
     def calls(name: str, seed: int) -> list[tuple[str, str, str | None]]:
-        plan = dataclasses.replace(QUICK, clients=1, seed=seed)
+        plan = dataclasses.replace(QUICK, clients=1, nodes=1, seed=seed)
         asyncio.run(run(plan, tmp_path / name))
         lines = [line for line in read_lines(tmp_path / name / "history.jsonl") if "outcome" in line]
         first = min(line["client"] for line in lines)
@@ -188,7 +188,7 @@ def test_the_load_lasts_as_long_as_asked_however_long_it_takes_to_connect(
         pass_time(15.0)
 
     monkeypatch.setattr("gauntlet.harness.engine.clients.pool.ClientPool.ready", ready)
-    result = run_with_clock(run(QUICK, tmp_path / "run"))
+    result = run_with_clock(run(dataclasses.replace(QUICK, nodes=1), tmp_path / "run"))
     puts = [line for line in read_lines(result.directory.history_file) if line["rpc"] == "KV/Put"]
     assert puts
 
@@ -253,7 +253,7 @@ def test_a_target_that_does_not_start_leaves_nothing(fakes: list[Any], tmp_path:
 def test_data_of_members_goes_after_a_valid_run(
     fakes: list[Any], tmp_path: Path, target: str, keep: bool, left: bool
 ) -> None:
-    plan = dataclasses.replace(QUICK, target=target, keep_data=keep)
+    plan = dataclasses.replace(QUICK, target=target, keep_data=keep, nodes=1)
     result = asyncio.run(run(plan, tmp_path / "run"))
     members = result.directory.members
     assert (members / "m1.log").exists()

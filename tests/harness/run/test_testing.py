@@ -16,6 +16,7 @@ QUICK = {
     "workload": "register",
     "faults": "none",
     "duration": 0.5,
+    "nodes": 1,
     "clients": 4,
     "rate": 120.0,
 }

@@ -302,7 +302,7 @@ def test_a_seed_repeats_a_simulated_scenario_exactly(tmp_path, target, steps):
 
 
 def test_the_cluster_goes_on_after_an_async_scenario_that_was_cancelled(start):
-    running = start()
+    running = start(nodes=1)
 
     async def steps():
         async with running.scenario() as cluster, cluster.fault("kill", "m1"):

@@ -12,6 +12,7 @@ import os
 import sys
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
+from itertools import product
 from pathlib import Path
 from typing import Any, Final
 
@@ -288,9 +289,9 @@ def pytest_settings(path: Path) -> dict[str, Any]:
 
 def pytest_files(folders: Iterable[Path]) -> Iterator[tuple[Path, dict[str, Any]]]:
     """Yields each of pytest's files in these folders that has settings of Gauntlet, with those settings."""
-    for path in (folder / name for folder in folders for name in _PYTEST_FILES):
-        if path.is_file() and (settings := pytest_settings(path)):
-            yield path, settings
+    for folder, name in product(folders, _PYTEST_FILES):
+        if os.path.isfile(f"{folder}/{name}") and (settings := pytest_settings(folder / name)):
+            yield folder / name, settings
 
 
 def unread_pytest_targets(folder: Path | None = None, read: Path | None = None) -> list[Setting]:
