@@ -102,8 +102,11 @@ def _explanation(directory: RunDirectory, finding: Finding) -> tuple[Explanation
     if it fails the run and the run's diagnosis is about something else.
     """
     results, symptom = directory.read_results(), finding.sign
-    found = results[FINDINGS] if FINDINGS in results else _told(directory)
-    results = {**judge(directory), FINDINGS: found}
+    is_told = FINDINGS in results
+    found = results[FINDINGS] if is_told else _told(directory)
+    if is_told or directory.read_plan().get("strict"):  # otherwise `_told` has just judged it in this way
+        judge(directory)
+    results = {**directory.read_results(), FINDINGS: found}
     about, diagnosis = symptom.among(found), diagnosis_in(results)
     shows_damage = symptom.check == DAMAGE or "hashes" in str(symptom) or symptom.label in SPOILS_THE_RUN
     if diagnosis and diagnosis.harm and shows_damage:
