@@ -7,6 +7,7 @@ import gc
 import os
 import pickle
 import signal
+import tempfile
 from importlib.util import find_spec
 
 import pytest
@@ -41,13 +42,21 @@ gc.set_threshold(20_000)  # as `gauntlet run` does
 
 
 def pytest_configure(config) -> None:
-    """Hypothesis also draws constants from the project's modules that happen to be imported. A test would get
-    other examples alone than in its tier, and parsing the modules takes seconds. Only `thorough` does that.
-    """
+    patch, state = pytest.MonkeyPatch(), tempfile.TemporaryDirectory(prefix="gauntlet-state-")
+    config.add_cleanup(patch.undo)
+    config.add_cleanup(state.cleanup)
+    # Fault commands leave their undo notes in this folder, and do not begin while it has one.
+    patch.setenv("XDG_STATE_HOME", state.name)
+    # Hypothesis also draws constants from the project's modules that happen to be imported. A test would get
+    # other examples alone than in its tier, and parsing the modules takes seconds.
     if config.getoption("--hypothesis-profile") != "thorough":
-        patch = pytest.MonkeyPatch()
         patch.setattr(providers, "is_local_module_file", lambda _path: False)
-        config.add_cleanup(patch.undo)
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_setup() -> None:
+    """A test does not know the secrets of the tests before it."""
+    redaction._known = frozenset()
 
 
 @pytest.hookimpl(wrapper=True)
@@ -96,16 +105,3 @@ def kernel(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> s
     name: str = request.param
     monkeypatch.setenv(VARIABLE, name)
     return name
-
-
-@pytest.fixture(autouse=True)
-def _no_secrets_of_other_tests() -> None:
-    redaction._known = frozenset()
-
-
-@pytest.fixture(scope="session", autouse=True)
-def _no_undo_notes_of_the_user(tmp_path_factory):
-    """Fault commands leave their notes in this folder, and do not begin while it has one."""
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setenv("XDG_STATE_HOME", str(tmp_path_factory.mktemp("state")))
-        yield

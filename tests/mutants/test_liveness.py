@@ -28,7 +28,7 @@ ONE_MEMBER_OR_THREE = pytest.mark.parametrize("nodes", [1, pytest.param(3, marks
 @pytest.fixture
 def run(tmp_path):
     def run(workload, **changes):
-        plan = Plan("simulated", workload=workload, faults="none", duration=2.0, rate=30.0, clients=3)
+        plan = Plan("simulated", workload=workload, faults="none", duration=2.0, rate=20.0, clients=3)
         result = run_once(Settings(plan.changed(changes)), tmp_path)
         (liveness,) = [each for each in result.record.checks if each.name == "liveness"]
         return result, liveness

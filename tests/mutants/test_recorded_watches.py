@@ -7,7 +7,15 @@ from gauntlet.reference.services.watch import WatchStream
 from gauntlet.workloads import Workload, step
 from gauntlet.workloads.registry import BUILT_IN
 
-LIGHT = {"target": "simulated", "faults": "none", "duration": 1, "rate": 20, "clients": 3, "seed": 1}
+LIGHT = {
+    "target": "simulated",
+    "faults": "none",
+    "duration": 1,
+    "rate": 20,
+    "clients": 3,
+    "seed": 1,
+    "nodes": 2,
+}
 
 
 class Own(Workload):

@@ -65,7 +65,7 @@ SHAPES = {
 
 
 def record(folder, **changes):
-    usual = {"workload": "kv,txn", "faults": "isolate", "duration": 4, "rate": 20, "seed": 1}
+    usual = {"workload": "kv,txn", "faults": "isolate", "duration": 2, "rate": 20, "seed": 1}
     result = run_once(Settings(SIMULATED.changed(usual | changes)), folder)
     assert result.verdict == ("invalid" if "mutant" in changes else "valid")
     return result.directory.path

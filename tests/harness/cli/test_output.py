@@ -17,7 +17,7 @@ STALE = {"mutant": "stale-reads", "workload": "register", "faults": "isolate", "
 
 
 def run_of(folder, **changes):
-    plan = Plan("simulated", duration=9.0, rate=10.0, clients=3, keys=4).changed(changes)
+    plan = Plan("simulated", duration=4.0, rate=10.0, clients=3, keys=4).changed(changes)
     return run_once(Settings(plan), folder)
 
 

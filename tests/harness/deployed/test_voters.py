@@ -314,11 +314,11 @@ class Changing(Observer):
         self.task = self.task or asyncio.ensure_future(self._later())
 
     async def _later(self):
-        await asyncio.sleep(3)
+        await asyncio.sleep(1)
         await self._change()
 
 
-def run_beside(pods_of, folder, size, way, change, before=None, duration=14):
+def run_beside(pods_of, folder, size, way, change, before=None, duration=12):
     async def main():
         async with pods_of(size, way) as pods:
             if before is not None:

@@ -65,9 +65,12 @@ def run(folder, *options):
     return gauntlet(["run", "--target=simulated", *light, f"--out={folder / 'run'}", *options])
 
 
-def evidence_of(folder, *faults):
-    """Runs one phase with these faults, which are inline tables of TOML."""
-    (folder / "plan.toml").write_text(f"[[phase]]\nquiet = 0.1\nfault = [{', '.join(faults)}]\n")
+def evidence_of(folder, *faults, in_turn=False):
+    """Runs these faults, which are inline tables of TOML, in one phase or each in a phase of its own."""
+    phases = faults if in_turn else [", ".join(faults)]
+    (folder / "plan.toml").write_text(
+        "".join(f"[[phase]]\nquiet = 0.1\nfault = [{each}]\n" for each in phases)
+    )
     run(folder, f"--plan={folder / 'plan.toml'}")
     records = sorted(RunDirectory(folder / "run").faults(), key=lambda record: record["id"])
     return [record["evidence"] for record in records]
@@ -96,17 +99,22 @@ IN_CI = ("mute", "latency", "bandwidth", "reset", "flap", "stale-leader")  # one
 
 
 @pytest.mark.parametrize(
-    "name",
+    "names",
     [
-        pytest.param(name, marks=[] if name in IN_CI else [pytest.mark.nightly])
-        for name in BETWEEN_THREE_MEMBERS
+        pytest.param(IN_CI, id="in turn"),
+        *(
+            pytest.param([name], id=name, marks=pytest.mark.nightly)
+            for name in BETWEEN_THREE_MEMBERS
+            if name not in IN_CI
+        ),
     ],
 )
-def test_no_fault_takes_effect_on_unused_links(unlinked, name, tmp_path):
-    (evidence,) = evidence_of(tmp_path, f"{{ name = '{name}', seconds = 0.1 }}")
-    assert evidence["applied"]
-    assert not evidence["took_effect"]
-    assert UNUSED in evidence["proof"]
+def test_no_fault_takes_effect_on_unused_links(unlinked, names, tmp_path):
+    faults = (f"{{ name = '{name}', seconds = 0.1 }}" for name in names)
+    for name, evidence in zip(names, evidence_of(tmp_path, *faults, in_turn=True), strict=True):
+        assert evidence["applied"], name
+        assert not evidence["took_effect"], name
+        assert UNUSED in evidence["proof"], name
 
 
 @pytest.mark.parametrize("name", ["cut", "mute", "late"])

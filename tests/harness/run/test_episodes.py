@@ -89,7 +89,7 @@ def test_steps_and_faults_hit_the_member_that_is_named_and_the_run_repeats(tmp_p
         "no-space,do=mine.write+sizes.compact,load",
         "sizes.lease,then=power",
     )
-    outcome, again = (play(tmp_path / name, *episodes, workload=Mine) for name in "ab")
+    outcome, again = (play(tmp_path / name, *episodes, workload=Mine, rate=5, seed=1) for name in "ab")
     assert (outcome.verdict, outcome.digest) == (Verdict.VALID, again.digest), outcome
     directory = RunDirectory(outcome.directory)
     [rare] = (

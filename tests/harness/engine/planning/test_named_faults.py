@@ -19,9 +19,9 @@ def prepared(**values):
     return prepare(Plan(**{**LIGHT, "seed": 3, **values}), Path())
 
 
-@pytest.mark.parametrize("name", [*known_faults(), "kill-all", "isolate-leader"])
-def test_each_fault_gets_a_turn_beside_a_group(name):
-    for seed in "123":
+@pytest.mark.parametrize("seed", "123")
+def test_each_fault_gets_a_turn_beside_a_group(seed):
+    for name in (*known_faults(), "kill-all", "isolate-leader"):
         plan = make_plan(parse_faults(f"all,{name}"), FIVE, seed, 3.0)
         assert name in [fault.name for fault in plan.faults]
 
