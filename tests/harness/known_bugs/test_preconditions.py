@@ -886,6 +886,16 @@ def test_with_its_precondition_the_symptom_is_the_bug(reference: str, tmp_path: 
         assert ([*result.known_bugs], [*result.findings]) == ([reference], []), result.summary
 
 
+def test_a_lock_that_a_known_bug_granted_without_its_key_leaves_nothing_undecided(tmp_path: Path) -> None:
+    bug, case = BY_REFERENCE["etcd#11408"], CASES["etcd#11408"]
+    result, _ = judged(bug, "lock", [*case.common, *case.precondition], tmp_path)
+    assert result.verdict is Verdict.VALID, result.summary
+    assert "None" not in result.known_bugs[bug.reference]["text"]
+    # Nothing shows whether this one had its key, or when that was created.
+    result, _ = judged(bug, "lock", [grant(0), lock(1, 7)], tmp_path)
+    assert (result.verdict, "create revisions were not recorded" in result.summary) == (Verdict.UNKNOWN, True)
+
+
 @pytest.mark.parametrize("reference", WITH_A_SYMPTOM)
 def test_without_any_part_of_its_precondition_the_symptom_is_invalid(reference: str, tmp_path: Path) -> None:
     bug, case = BY_REFERENCE[reference], CASES[reference]

@@ -315,6 +315,8 @@ class Holders:
         for hold in self.held:
             if hold.token is not None:
                 groups.setdefault(hold.name, []).append(hold)
+            elif self._not_there(hold):
+                continue  # it has no key, and so no place in the queue: `granted` reports that
             elif not self._is_of_another_epoch(hold):
                 self.tally.doubt("order", "the keys' create revisions were not recorded")
         for group in groups.values():

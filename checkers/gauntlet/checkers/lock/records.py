@@ -187,7 +187,9 @@ def words(operation: Operation) -> str:
     name = repr(call.name.decode("utf-8", "replace")) if hasattr(call, "name") else ""
     answer: Any = operation.response
     if isinstance(answer, Held):
-        said = f", granted with key {answer.key.decode('utf-8', 'replace')!r} created at {answer.token}"
+        said = f", granted with key {answer.key.decode('utf-8', 'replace')!r}"
+        if answer.token is not None:
+            said += f" created at {answer.token}"
     elif isinstance(answer, Seen):
         said = f", showed {answer.kv.key.decode('utf-8', 'replace')!r} created at {answer.kv.create_revision}"
     elif operation.is_ok and getattr(answer, "revision", None) is not None:
