@@ -98,7 +98,8 @@ def translate(exchanges: list[Exchange], format: str, model: str) -> History:
     Raises ValueError if the format has no operations for that model.
     """
     if model not in jepsen.VOCABULARIES:
-        raise ValueError(f"{FORMATS[format]} has no operations for the model {model}")
+        advice = "; a model of your own checks only JSON lines of calls" if ":" in model else ""
+        raise ValueError(f"{FORMATS[format]} has no operations for the model {model}{advice}")
     writes = (each.invocation.function in ("put", "append") for each in exchanges)
     if format == KV and not model.startswith("kv") and any(writes):
         raise ValueError(f"{FORMATS[KV]} is checked by the models kv and kv-whole, not by {model}")

@@ -4,6 +4,7 @@ import json
 from pathlib import Path
 
 import pytest
+from gauntlet.harness.records.run_listing import summary
 from gauntlet.harness.records.rundir import (
     COMPLETE,
     FAILED,
@@ -126,3 +127,17 @@ def test_lines_come_back(tmp_path: Path) -> None:
     assert list(read_lines(tmp_path / "lines")) == values
     assert len((tmp_path / "lines").read_text().split("\n")) == 4
     assert json.loads((tmp_path / "lines").read_text().split("\n")[0]) == values[0]
+
+
+def test_a_directory_in_place_of_the_plan_is_not_called_missing(tmp_path: Path) -> None:
+    (tmp_path / "plan.json").mkdir()
+    with pytest.raises(RunDirectoryError, match="Is a directory"):
+        RunDirectory.open(tmp_path)
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+def test_the_listing_has_no_duration_that_json_cannot_hold(tmp_path: Path, encoding: str) -> None:
+    run = whole(tmp_path / "run")
+    run.plan_file.write_text('{"state": "complete", "seed": 7, "duration": NaN}', encoding=encoding)
+    listed = summary(run.path)
+    assert (listed.seed, listed.duration) == (7, None)

@@ -9,6 +9,7 @@ from __future__ import annotations
 import os
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
+from math import isfinite
 from pathlib import Path
 from typing import Any
 
@@ -116,6 +117,13 @@ def summary(path: Path) -> RunSummary:
     faults = str(plan.get("phases") or plan.get("faults", ""))
     if plan.get("scripted") and results:
         faults = ",".join(results.faults.get("by_name", ())) or faults
+    duration = plan.get("duration")
+    if (
+        duration == UNLIMITED
+        or plan.get("scripted")
+        or (isinstance(duration, float) and not isfinite(duration))
+    ):
+        duration = None
     return RunSummary(
         path,
         state,
@@ -125,7 +133,7 @@ def summary(path: Path) -> RunSummary:
         load_of(plan),
         faults,
         plan.get("seed"),
-        None if plan.get("duration") == UNLIMITED or plan.get("scripted") else plan.get("duration"),
+        duration,
         stats.get("operations"),
         stats.get("service") or {},
         printable(str(plan.get("test", ""))),

@@ -140,7 +140,7 @@ class RunDirectory:
             raise RunDirectoryError(f"{path} does not exist") from None
         except OSError as error:
             raise RunDirectoryError(f"cannot read {path}: {error.strerror}") from error
-        if not has_plan:
+        if not (has_plan or run.plan_file.is_dir()):  # reading says what is wrong with a directory
             raise RunDirectoryError(f"{path} is not a run directory: it has no {run.plan_file.name}")
         plan = run.read_plan()
         state = plan.get("state")
