@@ -34,7 +34,7 @@ def summary(pytester: pytest.Pytester, mark: str, options: str, holds: str) -> s
 @pytest.mark.integration
 @pytest.mark.parametrize("workers", [0, 1])
 def test_an_overridden_option_is_reported(pytester: pytest.Pytester, workers: int) -> None:
-    options = f"--gauntlet-seed 0 --gauntlet-nodes 5 -n {workers}"
+    options = f"--gauntlet-seed 0 --gauntlet-nodes 5 -p xdist -n {workers}"
     printed = summary(pytester, "seed=1, nodes=5", options, "plan.seed == 1")
     assert "::test_it: a mark overrides --gauntlet-seed" in printed
     assert "--gauntlet-nodes" not in printed
