@@ -29,7 +29,7 @@ def until(file: io.StringIO, pattern: str) -> str:
     deadline = time.monotonic() + 20
     while not re.search(pattern, file.getvalue()):
         assert time.monotonic() < deadline, file.getvalue()
-        time.sleep(0.01)
+        time.sleep(0.01)  # between two looks; the display writes from its own thread
     return file.getvalue()
 
 
