@@ -9,11 +9,15 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from gauntlet.harness.cli import call
 from gauntlet.harness.cli.terminal import progress
 from gauntlet.harness.cli.terminal.progress import LiveDisplay, PlainDisplay, Rate, make_display
 from gauntlet.harness.engine.progress import LOAD, View
 from gauntlet.harness.engine.recorder import RunClock
 from gauntlet.harness.plan import Plan
+from gauntlet.harness.records.rundir import RunDirectory
+from gauntlet.harness.targets import TargetError
+from gauntlet.simulation.target import SimulatedTarget
 from rich.console import Console
 
 
@@ -40,7 +44,10 @@ def plain(monkeypatch: pytest.MonkeyPatch) -> Iterator[PlainDisplay]:
         yield display
 
 
-def test_lines_say_what_begins_and_what_is_known(plain: PlainDisplay) -> None:
+def test_lines_say_what_begins_and_what_is_known(plain: PlainDisplay, tmp_path, monkeypatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    Path("somewhere").mkdir()
+    RunDirectory(Path("somewhere")).history_file.touch()
     plain.begin(view())
     plain.phase(view())
     plain.wait_for("judging: etcd")
@@ -56,6 +63,18 @@ def test_lines_say_what_begins_and_what_is_known(plain: PlainDisplay) -> None:
     ):
         assert words in load
     assert judging.endswith(" s  judging: etcd")
+
+
+@pytest.mark.parametrize("keep", [[], ["--keep-data"]])
+def test_a_run_that_never_begins_names_its_directory_only_if_that_stays(keep, tmp_path, monkeypatch, capsys):
+    async def refuse(_target):
+        raise TargetError("it does not start")
+
+    monkeypatch.setattr(SimulatedTarget, "start", refuse)
+    assert call(["run", "--target=simulated", f"--out={tmp_path / 'run'}", *keep]) == 3
+    printed = capsys.readouterr()
+    assert "it does not start" in printed.err
+    assert ("run directory: " in printed.out) == (tmp_path / "run").exists() == bool(keep)
 
 
 def test_a_line_now_and_then_says_what_is_waited_for(

@@ -20,6 +20,7 @@ from gauntlet.harness.cli.text_layout import near
 from gauntlet.harness.engine.progress import Observer, View
 from gauntlet.harness.errors import printable
 from gauntlet.harness.plan import Plan
+from gauntlet.harness.records.rundir import RunDirectory
 from gauntlet.harness.text.redaction import redact
 from gauntlet.harness.text.target_names import for_people
 from rich.console import Console, Group
@@ -155,10 +156,18 @@ class PlainDisplay(Display):
     def __init__(self, console: Console, plan: Plan) -> None:
         super().__init__(console, plan)
         self._last = 0.0
+        self._unannounced: RunDirectory | None = None
 
     def begin(self, view: View) -> None:
         super().begin(view)
-        self.say(f"run directory: {near(view.directory)}")
+        self._unannounced = RunDirectory(view.directory)
+
+    def phase(self, view: View) -> None:
+        """Also names the run's directory, once that will stay: a run that never begins removes it."""
+        if self._unannounced and (view.plan.keep_data or self._unannounced.has_begun):
+            self.say(f"run directory: {near(self._unannounced.path)}")
+            self._unannounced = None
+        super().phase(view)
 
     def draw(self, news: bool = False) -> None:
         due = self.elapsed - self._last >= (PLAIN_EVERY if self.verbose else QUIET_EVERY)
