@@ -395,6 +395,22 @@ def test_only_examine_takes_etcdctls_cluster(monkeypatch, capsys, line, store, t
     assert (f"ignored {ENDPOINTS}: " in capsys.readouterr().err) is is_reported
 
 
+@pytest.mark.parametrize(
+    ("line", "said"),
+    [
+        ("examine --target a.invalid:1,a.invalid:1", "a.invalid:1 is given twice"),
+        ("examine --target a.invalid:1,a.invalid:99999", "'a.invalid:99999' is not HOST:PORT"),
+        ("examine --target http://a.invalid:99999", "'http://a.invalid:99999' is not HOST:PORT"),
+        ("examine --target etcd:3.7.4", "not for etcd:3.7.4\n"),
+        ("examine", "not for reference, which is `store` in pyproject.toml"),
+    ],
+)
+def test_examine_says_what_is_wrong_with_its_target(capsys, line, said):
+    Path("pyproject.toml").write_text('[tool.gauntlet]\nstore = "reference"')
+    assert call(line.split()) == 3
+    assert said in capsys.readouterr().err
+
+
 @pytest.mark.parametrize("name", [name for name, option in PYTEST_OPTIONS.items() if not option.is_switch])
 def test_an_option_of_pytest(pytester, name):
     pytester.plugins.append(pytest_plugin)  # `-p` would search all installed packages each time

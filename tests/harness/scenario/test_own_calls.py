@@ -23,6 +23,16 @@ def test_its_calls_need_no_share_of_successes(start):
     assert cluster.result.verdict == "valid"
 
 
+def test_a_number_is_no_key_or_value(start):
+    with start(nodes=1).scenario() as cluster:
+        client = cluster.client()
+        for call in (lambda: client.put("k", 1), lambda: client.get(1), lambda: client.call("KV/Put", key=1)):
+            with pytest.raises(TypeError, match="must be a string or bytes, not int"):
+                call()
+        client.put(b"k", None)
+        assert client.get("k") == ""
+
+
 def test_it_may_end_under_an_alarm_of_its_own(start):
     with start(nodes=1).scenario() as cluster:
         cluster.client().call("Maintenance/Alarm", action="ACTIVATE", alarm="NOSPACE", memberID=1)

@@ -61,6 +61,9 @@ def test_a_path_is_asked_for_its_version(bare: Path, script: Script, tmp_path: P
         find_etcd(f"{tmp_path}/text", print)
     with pytest.raises(ToolError, match="is no etcd"):
         find_etcd(f"{script(tmp_path / 'other', 'echo hello')}", print)
+    with pytest.raises(ToolError, match=r"not a working etcd server: .*ctl --version failed") as raised:
+        find_etcd(f"{script(tmp_path / 'ctl', 'echo unknown flag; exit 1')}", print)
+    assert raised.value.detail == "unknown flag"
 
 
 @pytest.mark.parametrize("spec", ["", "etcd:", "etcd:three", "etcd:3.7", "etcd:3.7.1;rm"])

@@ -125,7 +125,12 @@ def pending_of(history: History) -> dict[int, Mapping[str, Any]]:
 
 
 def data(value: Data) -> bytes:
-    return value.encode() if isinstance(value, str) else value
+    """Returns a key or a value as bytes. None stays, since protobuf takes it for a field that is not set."""
+    if isinstance(value, str):
+        return value.encode()
+    if value is None or isinstance(value, (bytes, bytearray, memoryview)):
+        return value
+    raise TypeError(f"a key or a value must be a string or bytes, not {type(value).__name__}")
 
 
 PATHS: Final = {f"{info.service.rpartition('.')[2]}/{info.name}": path for path, info in services.items()}

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+import re
+from typing import TYPE_CHECKING, Final
 
 import click
 from gauntlet.harness.cli import ignored_options, settings, text_layout
@@ -15,6 +16,8 @@ from gauntlet.harness.settings.target_spec import TargetSpec, endpoints_target
 if TYPE_CHECKING:
     from gauntlet.harness.targets.external.endpoints_target import EndpointsTarget
 
+_BEGINS_WITH_AN_ADDRESS: Final = re.compile(r"(\w+://|\[|[^\s,:]+:\d+(,|$))")
+
 
 def with_plain_addresses(_context: click.Context, _param: click.Parameter, text: str | None) -> str | None:
     """Converts an etcdctl-style list of addresses into an `endpoints:` target. Other values are unchanged."""
@@ -24,7 +27,8 @@ def with_plain_addresses(_context: click.Context, _param: click.Parameter, text:
     try:
         return target if TargetSpec.parse(target).endpoints else text
     except ValueError:
-        return text
+        # With the prefix, the error names the mistake in the list.
+        return target if _BEGINS_WITH_AN_ADDRESS.match(text) else text
 
 
 def attach_to(command: str, values: dict[str, str]) -> EndpointsTarget:
@@ -48,7 +52,11 @@ def attach_to(command: str, values: dict[str, str]) -> EndpointsTarget:
     if "target" not in resolved.settings:
         raise click.UsageError("Missing option '--target'.")
     if TargetSpec.parse(resolved.target).features.managed:
-        raise HarnessError(f"{command} is for --target endpoints:HOST:PORT,..., not for {resolved.target}")
+        named = resolved.settings["target"]
+        origin = f", which is `{named.key}` {named.place}" if named.is_default else ""
+        raise HarnessError(
+            f"{command} is for --target endpoints:HOST:PORT,..., not for {resolved.target}{origin}"
+        )
     terms = Terms.of(Options(**resolved.values))
     if terms.mistake:
         raise HarnessError(terms.mistake)

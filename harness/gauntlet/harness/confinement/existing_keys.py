@@ -57,9 +57,7 @@ async def look_at_prefix(session: Session, prefix: str, allowed: bool) -> str:
     count = counted(len(keys), "key")
     if len(keys) >= SAMPLE:
         count = f"at least {count}"
-    return (
-        f"{chosen}/ holds {count} of other clients; whoever lists or watches it will see the run's keys too"
-    )
+    return f"{chosen}/ holds {count} of other clients; whoever lists or watches it also sees a run's keys"
 
 
 async def _foreign_keys(session: Session, name: str, start: bytes, end: bytes) -> list[bytes]:

@@ -78,7 +78,7 @@ class Observer:
         `sentence` is the message. `of_the_user` is True if that workload or fault is a user's, not a built-in
         one.
         """
-        self.say(f"{sentence}; the run goes on, and tests less")
+        self.say(f"{sentence}; without that, the run tests less")
 
     def standing(self, variables: Mapping[str, str]) -> None:
         """Is called when a cluster that `gauntlet up` keeps running is ready for the user's own clients.

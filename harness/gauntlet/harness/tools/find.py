@@ -146,7 +146,11 @@ def _etcd_at(path: Path) -> Program:
         raise ToolError(f"{path} does not exist")
     if not is_program(path):
         raise ToolError(f"{path} is not an executable file")
-    said = ask([*on_this_architecture(path), "--version"])
+    command = [*on_this_architecture(path), "--version"]
+    try:
+        said = ask(command)
+    except ToolError as error:
+        raise ToolError(f"not a working etcd server: {error}", error.detail) from error
     version = etcd_version_in(said)
     if version is None:
         raise ToolError(f"{path} is no etcd: --version printed no etcd version", said)

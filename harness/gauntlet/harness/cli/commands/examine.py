@@ -35,8 +35,11 @@ def examine(as_json: bool, **values: str) -> int:
     It compares their keys, leases, member lists, alarms, users and roles. It also says how many members the
     cluster can lose, and lists the grave known bugs of its release.
 
-    The exit code is 0 if the members agree, and 1 if they differ. It is 2 if a voter does not serve, the
-    cluster refuses writes or the members could not be compared, and 3 if none could be reached.
+    Keys, users and roles are left out if the user lacks the role root, and keys if more than 1 GiB is in use.
+    The last line names what was left out.
+
+    The exit code is 0 if the members agree in what was compared, and 1 if they differ. It is 2 if a voter
+    does not serve, the cluster refuses writes or the comparison failed, and 3 if no member could be reached.
     """
     from gauntlet.checkers.verdict import EXIT_CODES
     from gauntlet.harness.analysis.examine_command_verdict import examine_alone, grave_bugs, verdict_of
