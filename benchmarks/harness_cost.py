@@ -10,7 +10,8 @@ OLD/bin and NEW/bin are the folders of two environments' programs, with pytest a
 made by `go test -c ./robustness` in the folder `tests` of etcd's source. With it, the part `run` also
 measures etcd's robustness tests, on the same etcd. CPU time is that of all processes, with the members.
 
-It needs an idle machine, Go, strace, and 25 minutes. The exit code is 1 if a goal is missed, or a test fails.
+It needs an idle machine, Go, strace, and 25 to 35 minutes. The exit code is 1 if a goal is missed, or a test
+fails.
 """
 
 from __future__ import annotations
